@@ -39,7 +39,8 @@ func progressAt(n int64) func() driver.Progress {
 func TestDriver_StoresLedgerUntilReset(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
-		progress := driver.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
+		progress := driver.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday")}
+		progress.State.Ledger = "v41"
 		a, runs := f.startClient("a")
 		(<-runs).MarkFunc(func() driver.Progress { return progress })
 		a.leave()
@@ -55,7 +56,7 @@ func TestDriver_StoresLedgerUntilReset(t *testing.T) {
 		start, err = (<-runs).Start()
 		require.NoError(t, err)
 		require.EqualValues(t, 3, start.SequenceNumber())
-		require.Empty(t, start.Ledger)
+		require.Empty(t, start.State.Ledger)
 	})
 }
 
@@ -172,7 +173,7 @@ func TestDriver_FinishDuringOutage(t *testing.T) {
 		<-m.done
 		require.NoError(t, m.err)
 		require.Equal(t, 1, runs)
-		last := f.await("it is finished", func(s *groups.Snapshot) bool { return s.Checkpoints["0"].Finished })
+		last := f.await("it is finished", func(s *groups.Snapshot) bool { return s.Checkpoints["0"].State.Finished })
 		require.EqualValues(t, 7, last.Checkpoints["0"].Position.SequenceNumber())
 	})
 }

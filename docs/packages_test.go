@@ -33,7 +33,7 @@ func layers() []layer {
 		}},
 		{"Events and jobs", []string{
 			"balancer/consumer", "balancer/consumer/internal/schedule", "balancer/job", "balancer/internal/admission",
-			"balancer/internal/cursor", "balancer/internal/order", "internal/ledger",
+			"balancer/internal/cursor", "balancer/internal/order",
 		}},
 		{"Members and the planner", []string{
 			"balancer", "balancer/internal/planner", "balancer/internal/runstate", "balancer/internal/failure",
@@ -41,7 +41,7 @@ func layers() []layer {
 		}},
 		{"Records in etcd, and the client", []string{
 			"etcdstore", "etcdstore/sdkadapter", "etcdstore/etcdenv", "internal/groups", "internal/session",
-			"internal/txn", "internal/record", "internal/seqset", "internal/connect",
+			"internal/txn", "internal/record", "internal/seqset", "internal/ledger", "internal/connect",
 			"internal/authfail", "internal/reload", "internal/sdkstore",
 		}},
 		{"Leases and locks", []string{"lease", "internal/etcdrpc", "internal/identity", "internal/starvation"}},

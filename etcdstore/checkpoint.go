@@ -160,8 +160,8 @@ func (c *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 // cloneCheckpoint returns a deep copy, so that the store shares no memory with its caller. After a timeout, for
 // example, the caller may modify its checkpoint while the write is still being sent.
 func cloneCheckpoint(at tenure.Checkpoint) tenure.Checkpoint {
-	if at.Arrivals != nil {
-		at.Arrivals = new(*at.Arrivals)
+	if at.State.Arrivals != nil {
+		at.State.Arrivals = new(*at.State.Arrivals)
 	}
 
 	return at

@@ -26,10 +26,10 @@ func (cs *CheckpointStore) prepareStart(ctx context.Context, claim *Claim) (usab
 		cs.logMissingOffset(start)
 		return false, nil
 
-	case start.Ahead != "":
+	case start.State.Ahead != "":
 		// Processors ignore the list of events that were handled ahead of the position. One could repeat a key's older
 		// event and then stop, and the next owner would skip the newer one.
-		start.Ahead = ""
+		start.State.Ahead = ""
 		err = claim.WriteCheckpoint(ctx, start)
 	}
 

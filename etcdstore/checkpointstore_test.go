@@ -211,7 +211,7 @@ func TestClaimOwnership_ClearsAheadList(t *testing.T) {
 	b := startProcessor(t, etcdtest.Shared(), "b")
 	owned, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), b.group, "a", []string{"0"}, nil)
 	require.NoError(t, err)
-	last := tenure.Checkpoint{Position: tenure.At(41), Ahead: "41,0,1,958"}
+	last := tenure.Checkpoint{Position: tenure.At(41), State: tenure.CheckpointState{Ahead: "41,0,1,958"}}
 	require.NoError(t, owned[0].ReleaseWithCheckpoint(t.Context(), last))
 
 	won := b.claim(t, "")
@@ -222,7 +222,7 @@ func TestClaimOwnership_ClearsAheadList(t *testing.T) {
 	}
 	first := checkpoint()
 	require.EqualValues(t, 41, first.Position.SequenceNumber())
-	require.Empty(t, first.Ahead)
+	require.Empty(t, first.State.Ahead)
 	b.claim(t, won.ETag) // renews it
 	require.Equal(t, first, checkpoint())
 	require.NoError(t, b.write(t, 42))

@@ -70,13 +70,14 @@ func TestClaim_OneConcurrentCallOfOwnerWins(t *testing.T) {
 
 func TestStartCheckpoint_ReturnsCopy(t *testing.T) {
 	t.Parallel()
-	claim := &Claim{start: &tenure.Checkpoint{Position: tenure.At(1), Arrivals: new(int64(60))}}
+	state := tenure.CheckpointState{Arrivals: new(int64(60))}
+	claim := &Claim{start: &tenure.Checkpoint{Position: tenure.At(1), State: state}}
 
 	first, _, err := claim.StartCheckpoint()
 	require.NoError(t, err)
-	*first.Arrivals = 0
+	*first.State.Arrivals = 0
 
 	second, _, err := claim.StartCheckpoint()
 	require.NoError(t, err)
-	require.EqualValues(t, 60, *second.Arrivals)
+	require.EqualValues(t, 60, *second.State.Arrivals)
 }

@@ -68,8 +68,8 @@ func (c *Claim) FencingToken() int64 { return c.revision }
 // [tenure.ErrCorruptRecord], do not start processing, or events may be lost.
 //
 // If package balancer/consumer has handled this group, it may have listed events after the position as handled
-// ([tenure.Checkpoint].Ahead). Before you handle them again, checkpoint the start position, which removes the list.
-// Otherwise you could repeat a key's older event and then crash, and the next consumer would skip the newer one.
+// ([tenure.CheckpointState].Ahead). Before you handle them again, checkpoint the start position, which removes the
+// list. Otherwise you could repeat a key's older event and then crash, and the next consumer would skip the newer one.
 func (c *Claim) Start() (tenure.Position, error) {
 	if c.start == nil {
 		return tenure.Position{}, c.startErr

@@ -58,7 +58,7 @@ func (u *userOps) add(ops []clientv3.Op) error {
 
 // addFinished adds the operations that tell the planner that a partition is finished, if the checkpoint says so.
 func (u *userOps) addFinished(keys record.Keys, at tenure.Checkpoint) {
-	if !at.Finished {
+	if !at.State.Finished {
 		return
 	}
 

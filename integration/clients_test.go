@@ -42,7 +42,8 @@ func callsWithClient(ctx context.Context) map[string]func(*clientv3.Client) (any
 		},
 		"consumer.New": func(c *clientv3.Client) (any, error) {
 			handler := consumer.Each(func(context.Context, consumer.Event[int]) error { return nil })
-			return consumer.New(c, consumer.Poll(group, partitions, time.Second, fetch), handler, nil)
+			source := consumer.Source{Group: group, Partitions: partitions}
+			return consumer.New(c, consumer.Poll(source, time.Second, fetch), handler, nil)
 		},
 		"job.New": func(c *clientv3.Client) (any, error) {
 			return job.New(c, group, partitions, job.Whole(func(context.Context, job.Part) error { return nil }), nil)

@@ -136,11 +136,11 @@ func TestKeyOrder_HoldsWhileOneKeyFails(t *testing.T) {
 	k.awaitEvents(events)
 
 	// The last events were handled by an earlier process. They leave the list once this one has read past them.
-	require.Eventually(t, func() bool { return k.checkpoint().Ahead == "" }, time.Minute, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return k.checkpoint().State.Ahead == "" }, time.Minute, 50*time.Millisecond)
 	require.NoError(t, process.Signal(syscall.SIGTERM))
 	<-ended
 	k.requireInOrder(events)
-	require.Empty(t, k.checkpoint().Ahead)
+	require.Empty(t, k.checkpoint().State.Ahead)
 }
 
 // Processes share a hub, and each handles 16 keys of a partition concurrently. They are killed, paused and stopped at

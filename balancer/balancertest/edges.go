@@ -13,9 +13,9 @@ import (
 
 // This file has the checks of [CheckStream] for what happens rarely, and then loses or repeats events.
 
-// getBounds returns the bounds of a [consumer.Bounded] stream, with their generation in both positions.
-func (c *streamCheck[T, ID]) getBounds(ctx context.Context, stream consumer.Bounded) (consumer.Bounds, error) {
-	b, err := stream.Bounds(ctx, c.partition)
+// getBounds returns the stream's bounds, with their generation in both positions.
+func (c *streamCheck[T, ID]) getBounds(ctx context.Context) (consumer.Bounds, error) {
+	b, err := c.source.Bounds(ctx, c.partition)
 	if err != nil {
 		return b, fmt.Errorf("get the bounds: %w", err)
 	}
@@ -32,8 +32,8 @@ func (c *streamCheck[T, ID]) getBounds(ctx context.Context, stream consumer.Boun
 }
 
 // checkBounds compares the bounds with end, the last position that a reader has returned.
-func (c *streamCheck[T, ID]) checkBounds(ctx context.Context, stream consumer.Bounded, end tenure.Position) error {
-	current, err := c.getBounds(ctx, stream)
+func (c *streamCheck[T, ID]) checkBounds(ctx context.Context, end tenure.Position) error {
+	current, err := c.getBounds(ctx)
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (c *streamCheck[T, ID]) checkBounds(ctx context.Context, stream consumer.Bo
 		return fmt.Errorf("the bounds were %+v and are now %+v: want the same while no event is added", c.bounds, current)
 	case end.SequenceNumber() > latest.SequenceNumber():
 		return fmt.Errorf("the reader ends at %v, but Latest is %v: the consumer would pause the partition", end, latest)
-	case !c.isLagger && end.SequenceNumber() < latest.SequenceNumber():
+	case c.source.Lag == nil && end.SequenceNumber() < latest.SequenceNumber():
 		return fmt.Errorf("the reader ends at %v, but Latest is %v: want the position of the last event, not of the next "+
 			"one. If the numbers in between are not events, return an empty page whose End skips them", end, latest)
 	}
@@ -58,33 +58,22 @@ func (c *streamCheck[T, ID]) checkEdges(ctx context.Context, end tenure.Position
 		return err
 	}
 
-	first := c.first[0].Position
-	if first.Generation() == "" && !c.options.NeverRecreated {
+	if c.bounds.Generation == "" && !c.options.NeverRecreated {
 		return errors.New("the stream has no generation, so events are missed if a partition is recreated: " +
-			"set Bounds.Generation, or StreamOptions.NeverRecreated if that cannot happen")
+			"return one from Source.Bounds, or set StreamOptions.NeverRecreated if that cannot happen")
 	}
 
-	// The consumer decides these cases for a stream that has bounds.
-	if c.isBounded {
+	// The consumer detects a truncation for a stream that has bounds.
+	if c.source.Bounds != nil || c.options.NeverTruncated {
 		return nil
 	}
 
-	if !c.options.NeverRecreated {
-		if err := c.checkOtherGeneration(ctx, first); err != nil {
-			return err
-		}
-	}
-
-	if !c.options.NeverTruncated {
-		return c.checkPastTheEnd(ctx, tenure.At(end.SequenceNumber()+1000).WithGeneration(first.Generation()))
-	}
-
-	return nil
+	return c.checkPastTheEnd(ctx, tenure.At(end.SequenceNumber()+1000))
 }
 
 // checkUnknownOffset checks that an operator's typing error does not replay the partition.
 func (c *streamCheck[T, ID]) checkUnknownOffset(ctx context.Context) error {
-	if !c.resumesAtOffsets {
+	if !c.source.AcceptsOffsets {
 		return nil
 	}
 
@@ -101,41 +90,20 @@ func (c *streamCheck[T, ID]) checkUnknownOffset(ctx context.Context) error {
 	return nil
 }
 
-// checkOtherGeneration checks a checkpoint from before the partition was recreated. An error is acceptable, because
-// it lasts until an operator resets the checkpoint.
-func (c *streamCheck[T, ID]) checkOtherGeneration(ctx context.Context, first tenure.Position) error {
-	got, err := c.probe(ctx, first.WithGeneration("earlier"), readTimeout, hasEvents)
-	if err != nil || got.rejection != nil {
-		return err
-	}
-
-	startsOver := len(got.events) > 0 && c.identify(got.events[0].Value) == c.want[0]
-	if !startsOver || got.start.Generation() != first.Generation() {
-		return errors.New("a position of another generation does not start over: implement consumer.Bounded, or return " +
-			"an empty first page whose End is before the first event and has the current generation")
-	}
-
-	return nil
-}
-
 // checkPastTheEnd checks a checkpoint from before the partition was restored from a backup. An ordinary error is not
 // enough, because it disappears once the partition has grown past the checkpoint.
 func (c *streamCheck[T, ID]) checkPastTheEnd(ctx context.Context, beyond tenure.Position) error {
-	goesBack := func(got *probed[T]) bool {
-		return got.start.HasSequenceNumber() && got.start.SequenceNumber() < beyond.SequenceNumber()
-	}
-
-	got, err := c.probe(ctx, beyond, readTimeout, func(got *probed[T]) bool { return goesBack(got) || hasEvents(got) })
+	got, err := c.probe(ctx, beyond, readTimeout, hasEvents)
 	if err != nil {
 		return err
 	}
 
-	if _, isTruncated := errors.AsType[*consumer.TruncatedError](got.rejection); isTruncated || goesBack(got) {
+	if _, isTruncated := errors.AsType[*consumer.TruncatedError](got.rejection); isTruncated {
 		return nil
 	}
 
 	return errors.Join(errors.New("a position past the end does not pause the partition, so events are missed after a "+
-		"restore: implement consumer.Bounded, return a consumer.TruncatedError, or set StreamOptions.NeverTruncated if "+
+		"restore: set Source.Bounds, return a consumer.TruncatedError, or set StreamOptions.NeverTruncated if "+
 		"that cannot happen"), got.rejection)
 }
 
@@ -196,7 +164,6 @@ func (c *streamCheck[T, ID]) checkVisibility(ctx context.Context, end tenure.Pos
 
 // probed is what a reader has returned.
 type probed[T any] struct {
-	start     tenure.Position // the End of an empty first page
 	events    []consumer.Event[T]
 	rejection error // from Open or Read
 }
@@ -222,7 +189,7 @@ func (c *streamCheck[T, ID]) probe(
 		return got, ctx.Err()
 	}
 
-	for i := range maxEmptyPages {
+	for range maxEmptyPages {
 		if got.rejection != nil || isEnough(got) {
 			break
 		}
@@ -235,10 +202,6 @@ func (c *streamCheck[T, ID]) probe(
 
 		if limited.Err() != nil {
 			break
-		}
-
-		if i == 0 && len(page.Events) == 0 {
-			got.start = page.End
 		}
 
 		got.events = append(got.events, page.Events...)

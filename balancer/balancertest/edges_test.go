@@ -33,7 +33,8 @@ func numbersAfter(after int64, generation string) (page numberPage) {
 }
 
 func pollNumbers(fetch func(after tenure.Position) (numberPage, error)) consumer.Stream[int64] {
-	return consumer.Poll(tenure.NewGroup("numbers", "test"), balancer.Fixed("0"), time.Second,
+	source := consumer.Source{Group: tenure.NewGroup("numbers", "test"), Partitions: balancer.Fixed("0")}
+	return consumer.Poll(source, time.Second,
 		func(_ context.Context, _ string, after tenure.Position) (numberPage, error) { return fetch(after) })
 }
 
@@ -56,7 +57,11 @@ type withBounds struct {
 	bounds func() consumer.Bounds
 }
 
-func (s withBounds) Bounds(context.Context, string) (consumer.Bounds, error) { return s.bounds(), nil }
+func (s withBounds) Source() consumer.Source {
+	source := s.numberStream.Source()
+	source.Bounds = func(context.Context, string) (consumer.Bounds, error) { return s.bounds(), nil }
+	return source
+}
 
 func TestCheckStream_ComparesBoundsWithEvents(t *testing.T) {
 	t.Parallel()
@@ -75,7 +80,7 @@ func TestCheckStream_ComparesBoundsWithEvents(t *testing.T) {
 		"Earliest is an event":     {edit: func(b *consumer.Bounds) { b.Earliest = tenure.At(5) }, want: "6, want 5"},
 		"Earliest is zero":         {edit: func(b *consumer.Bounds) { b.Earliest = tenure.Position{} }, want: "-1 or more"},
 		"no generation":            {edit: func(b *consumer.Bounds) { b.Generation = "" }, want: "has no generation"},
-		"two generations":          {edit: func(*consumer.Bounds) {}, of: "other", want: `"other" follows "g"`},
+		"two generations":          {edit: func(*consumer.Bounds) {}, of: "other", want: `"other", but was opened in "g"`},
 		"a generation for each call": {want: "want the same", edit: func(b *consumer.Bounds) {
 			calls++
 			b.Generation = strconv.Itoa(calls)
@@ -109,38 +114,29 @@ func TestCheckStream_ComparesBoundsWithEvents(t *testing.T) {
 func TestCheckStream_TriesEdgesOfStreamWithoutBounds(t *testing.T) {
 	t.Parallel()
 
-	type reply struct {
-		page numberPage
-		err  error
-	}
-	startOver := reply{page: numberPage{End: tenure.At(4).WithGeneration("g")}}
-	truncated := reply{err: &consumer.TruncatedError{Last: 9}}
-	refusal := reply{err: errors.New("out of range")}
+	neverRecreated := numberOptions{NeverRecreated: true}
 
 	for name, test := range map[string]struct {
-		recreated, pastTheEnd reply
-		options               numberOptions
-		want                  string
+		generation string // of the events
+		pastTheEnd error
+		options    numberOptions
+		want       string
 	}{
-		"correct":                    {recreated: startOver, pastTheEnd: truncated},
-		"refuses and goes back":      {recreated: refusal, pastTheEnd: startOver},
-		"declines both":              {options: numberOptions{NeverRecreated: true, NeverTruncated: true}},
-		"waits past the end":         {recreated: startOver, want: "past the end"},
-		"only fails past the end":    {recreated: startOver, pastTheEnd: refusal, want: "past the end"},
-		"ignores the generation":     {recreated: reply{page: numbersAfter(5, "g")}, want: "does not start over"},
-		"starts over without a page": {recreated: reply{page: numbersAfter(4, "g")}, want: "does not start over"},
+		"correct":                 {pastTheEnd: &consumer.TruncatedError{Last: 9}, options: neverRecreated},
+		"declines both":           {options: numberOptions{NeverRecreated: true, NeverTruncated: true}},
+		"may be recreated":        {options: numberOptions{NeverTruncated: true}, want: "has no generation"},
+		"states a generation":     {generation: "g", want: "only Source.Bounds"},
+		"waits past the end":      {options: neverRecreated, want: "past the end"},
+		"only fails past the end": {pastTheEnd: errors.New("out of range"), options: neverRecreated, want: "past the end"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
 			stream := pollNumbers(func(after tenure.Position) (numberPage, error) {
-				switch {
-				case after.Generation() != "" && after.Generation() != "g":
-					return test.recreated.page, test.recreated.err
-				case after.SequenceNumber() > 9:
-					return test.pastTheEnd.page, test.pastTheEnd.err
+				if after.SequenceNumber() > 9 {
+					return numberPage{}, test.pastTheEnd
 				}
-				return numbersAfter(after.SequenceNumber(), "g"), nil
+				return numbersAfter(after.SequenceNumber(), test.generation), nil
 			})
 
 			synctest.Test(t, func(t *testing.T) { checkNumbers(t, stream, &test.options, test.want) })
@@ -150,7 +146,11 @@ func TestCheckStream_TriesEdgesOfStreamWithoutBounds(t *testing.T) {
 
 type withOffsets struct{ numberStream }
 
-func (withOffsets) ResumesAtOffsets() bool { return true }
+func (s withOffsets) Source() consumer.Source {
+	source := s.numberStream.Source()
+	source.AcceptsOffsets = true
+	return source
+}
 
 func TestCheckStream_TriesOffsetsOnlyIfDeclared(t *testing.T) {
 	t.Parallel()

@@ -15,10 +15,9 @@ import (
 //
 // With [StartAtLatest], an added partition would lose the events that arrive before a member opens it. So it gets a
 // checkpoint before it is listed, and thus before any member can claim it.
-func startAdded(
-	ctx context.Context, records *groups.Store, group tenure.Group, stream traits, ids []string,
-) ([]string, error) {
-	startsAtLatest := func(id string) bool { return stream.startOf(id) == StartAtLatest }
+func startAdded(ctx context.Context, records *groups.Store, source *Source, ids []string) ([]string, error) {
+	group := source.Group
+	startsAtLatest := func(id string) bool { return source.startOf(id) == StartAtLatest }
 	if !slices.ContainsFunc(ids, startsAtLatest) {
 		return ids, nil
 	}

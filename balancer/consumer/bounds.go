@@ -7,38 +7,24 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// Bounded is a [Stream] that can report what a partition holds. The consumer then decides where each reader starts:
+// Bounds is what a partition holds at one moment. From them, the consumer decides where each reader starts:
 //
-//   - Without a checkpoint, at Earliest, or where a [Starter] says.
+//   - Without a checkpoint, where [Source].Start says.
 //   - If the checkpoint is of another generation, the partition was recreated. It starts at Earliest, with a warning.
 //   - If the checkpoint is before Earliest, events have expired. It starts at Earliest, and reports how many.
 //   - If events after Latest were already read, the partition was truncated. It is paused, see [TruncatedError].
 //   - Otherwise after the checkpoint.
 //
-// So [Stream].Open gets a position from Earliest to Latest, with the current generation. Only the offsets of an
-// [OffsetResumer] are passed on even if they may have expired. A reader that finds its position out of range, or its
+// So [Stream].Open gets a position from Earliest to Latest, with the current generation. Only the offsets of a stream
+// that accepts them are passed on even if they may have expired. A reader that finds its position out of range, or its
 // partition recreated, only has to return an error.
-//
-// A reader may return positions without a generation. The consumer then calls Bounds after each page, to find out which
-// generation the page is from. A reader that knows this from the same response as the events can save that call by
-// setting the generation itself. It must not merely copy the one that it was opened with.
-//
-// Unless the stream is a [Lagger], its lag is the difference between the sequence numbers of Latest and the checkpoint.
-type Bounded interface {
-	// Bounds is called before each Open, after each page that does not advance the position, every 30 s while a reader is
-	// open, and to measure the lag. It delays every handover, so it should take one round trip. ctx is canceled after
-	// 30 s. Errors are handled as for [Reader.Read].
-	//
-	// The result must not be older than the call. A cache or a replica that lags looks like a truncation.
-	Bounds(ctx context.Context, partition string) (Bounds, error)
-}
-
-// Bounds is what a partition holds at one moment.
 type Bounds struct {
 	// Generation changes when the partition is deleted and created again, and at no other time: a topic's ID, or a
-	// table's creation time. It may be empty, but then a recreated partition is at best seen as a truncated one.
+	// table's creation time. It may be empty, but then a recreated partition is at best seen as a truncated one. The
+	// consumer adds it to the positions of events, so a reader need not, and must not state another one.
 	//
-	// Never change its format. That counts as a recreation, and even exactlyonce applies all events again.
+	// A stream may begin to state one at any time. But never change its format: that counts as a recreation, and even
+	// exactlyonce applies all events again.
 	Generation string
 
 	// Earliest is the position before the first event that the partition still has, such as [tenure.Earliest] if it has
@@ -55,7 +41,7 @@ type Bounds struct {
 // TruncatedError means that a partition has lost its most recent events, and reuses their sequence numbers, as after a
 // restore from a backup. Reading on would miss the new events that have those numbers.
 //
-// The consumer detects this if the stream is [Bounded] and has not yet grown back to its former length. A stream that
+// The consumer detects this if the stream has [Bounds] and has not yet grown back to its former length. A stream that
 // can tell later, as Kafka can from leader epochs, returns this error from Open or Read. In both cases the consumer
 // pauses the partition until an operator has run "tenure checkpoint truncate" and "tenure partition resume".
 type TruncatedError struct {
@@ -66,20 +52,6 @@ type TruncatedError struct {
 
 func (e *TruncatedError) Error() string {
 	return fmt.Sprintf("the stream has gone back to sequence number %d or earlier", e.Last)
-}
-
-// OffsetResumer is a [Stream] that can start at a position that has an offset and no sequence number, as operators and
-// some Event Hubs clients store it. Its events still need sequence numbers. Other streams never get such a position,
-// and must not return one. If an operator stores one, their partition reports an error.
-type OffsetResumer interface {
-	// ResumesAtOffsets reports whether Open accepts positions from [tenure.AtOffset].
-	ResumesAtOffsets() bool
-}
-
-// Starter is a [Stream] that chooses where a partition without a checkpoint starts. The consumer resolves the choice if
-// the stream is [Bounded]. Otherwise Open gets the zero position, and resolves it.
-type Starter interface {
-	Start(partition string) Start
 }
 
 // Start is where a partition without a checkpoint starts.
@@ -98,12 +70,21 @@ const (
 	StartInOpen
 )
 
+// startOf returns where a partition without a checkpoint starts.
+func (s *Source) startOf(partition string) Start {
+	if s.Start == nil {
+		return StartAtEarliest
+	}
+
+	return s.Start(partition)
+}
+
 // boundsOf returns the validated bounds of a partition.
-func boundsOf(ctx context.Context, stream Bounded, partition string) (Bounds, error) {
+func (s *Source) boundsOf(ctx context.Context, partition string) (Bounds, error) {
 	ctx, cancel := context.WithTimeout(ctx, boundsInterval)
 	defer cancel()
 
-	b, err := stream.Bounds(ctx, partition)
+	b, err := s.Bounds(ctx, partition)
 	if err != nil {
 		return Bounds{}, fmt.Errorf("get the bounds: %w", err)
 	}
@@ -115,8 +96,6 @@ func boundsOf(ctx context.Context, stream Bounded, partition string) (Bounds, er
 			"want sequence numbers of -1 or more, and Earliest not after Latest", b.Earliest, b.Latest))
 	}
 
-	b.Earliest = b.Earliest.WithGeneration(b.Generation)
-	b.Latest = b.Latest.WithGeneration(b.Generation)
 	return b, nil
 }
 
@@ -131,25 +110,32 @@ func (b Bounds) isRecreatedSince(at tenure.Position) bool {
 	return b.Generation != "" && at.Generation() != b.Generation
 }
 
-// lagFromBounds returns a function for Options.Lag. Expired events do not count.
-func lagFromBounds(stream Bounded) func(context.Context, string, tenure.Position) (int64, error) {
-	return func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
-		b, err := boundsOf(ctx, stream, partition)
-		if err != nil {
-			return 0, err
-		}
-
-		// An offset cannot be compared with the bounds. If we counted from Earliest instead, all retained events would
-		// be reported as lag, even if the offset is that of the last one.
-		if isOffsetOnly(after) && !b.isRecreatedSince(after) {
-			return 0, fmt.Errorf("the checkpoint has only %v, but the lag needs a sequence number or a Lagger", after)
-		}
-
-		from := b.Earliest.SequenceNumber()
-		if !b.isRecreatedSince(after) {
-			from = max(from, after.SequenceNumber())
-		}
-
-		return max(0, b.Latest.SequenceNumber()-from), nil
+// lag returns the default for Options.Lag, which may be nil.
+func (s *Source) lag() func(context.Context, string, tenure.Position) (int64, error) {
+	if s.Lag == nil && s.Bounds != nil {
+		return s.lagFromBounds
 	}
+
+	return s.Lag
+}
+
+// lagFromBounds counts the numbers after a position. Expired events do not count.
+func (s *Source) lagFromBounds(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+	b, err := s.boundsOf(ctx, partition)
+	if err != nil {
+		return 0, err
+	}
+
+	// An offset cannot be compared with the bounds. If we counted from Earliest instead, all retained events would be
+	// reported as lag, even if the offset is that of the last one.
+	if isOffsetOnly(after) && !b.isRecreatedSince(after) {
+		return 0, fmt.Errorf("the checkpoint has only %v, but the lag needs a sequence number or Source.Lag", after)
+	}
+
+	from := b.Earliest.SequenceNumber()
+	if !b.isRecreatedSince(after) {
+		from = max(from, after.SequenceNumber())
+	}
+
+	return max(0, b.Latest.SequenceNumber()-from), nil
 }

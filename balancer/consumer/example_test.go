@@ -28,7 +28,8 @@ func Example() {
 
 	table := []string{"tea", "milk", "honey"}
 	const whenIdle = time.Second // after a page without events; other pages follow each other immediately
-	stream := consumer.Poll(tenure.NewGroup("orders", "packing"), balancer.Fixed("shop"), whenIdle,
+	source := consumer.Source{Group: tenure.NewGroup("orders", "packing"), Partitions: balancer.Fixed("shop")}
+	stream := consumer.Poll(source, whenIdle,
 		func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[string], _ error) {
 			for id := after.SequenceNumber() + 1; id < int64(len(table)); id++ { // where id > $1 order by id limit 100
 				page.Events = append(page.Events, consumer.Event[string]{Value: table[id], Position: tenure.At(id)})
@@ -60,7 +61,8 @@ func consumeWords(ctx context.Context, name string, h consumer.Handler[string], 
 		log.Panic(err)
 	}
 	defer func() { _ = etcd.Close() }()
-	stream := consumer.Poll(tenure.NewGroup("words", name), balancer.Fixed("0"), time.Second,
+	source := consumer.Source{Group: tenure.NewGroup("words", name), Partitions: balancer.Fixed("0")}
+	stream := consumer.Poll(source, time.Second,
 		func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[string], _ error) {
 			for n := after.SequenceNumber() + 1; n < int64(len(words)); n++ {
 				page.Events = append(page.Events, consumer.Event[string]{Value: words[n], Position: tenure.At(n)})

@@ -19,7 +19,9 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/seqset"
@@ -261,6 +263,8 @@ type stored struct {
 	Ahead          string
 	Ledger         string
 	Retries        string
+	Skips          int
+	Reset          bool
 }
 
 func keyOf(kind, name string) string { return "/tenure/v1/" + group.String() + "/" + kind + "/" + name }
@@ -300,14 +304,59 @@ func (w *world) snapshot(records *groups.Store) *groups.Snapshot {
 	return mirror.Snapshot()
 }
 
-// rewrite replaces the checkpoint, as "tenure checkpoint reset --force" and "tenure event skip" do.
+// store replaces the checkpoint of partition 0, as "tenure checkpoint import --force" does.
+func (w *world) store(c tenure.Checkpoint) {
+	w.t.Helper()
+	c.Group = group
+	c.PartitionID = "0"
+
+	w.edit(func(*groups.Snapshot, edit.Request) (tenure.Checkpoint, error) { return c, nil })
+}
+
+// rewrite stores a checkpoint that has nothing but a position and a list.
 func (w *world) rewrite(sequenceNumber int64, handled ...seqset.Range) {
 	w.t.Helper()
+	w.store(withList(tenure.At(sequenceNumber), handled...))
+}
+
+func withList(at tenure.Position, handled ...seqset.Range) tenure.Checkpoint {
+	c := tenure.Checkpoint{Position: at}
+	c.State.Ahead = seqset.Encode(at.SequenceNumber(), 0, handled)
+	return c
+}
+
+// reset is "tenure checkpoint reset --force".
+func (w *world) reset(to tenure.Position) {
+	w.t.Helper()
+	w.edit(func(since *groups.Snapshot, r edit.Request) (tenure.Checkpoint, error) {
+		return edit.Reset(since, r, to, false)
+	})
+}
+
+// truncate is "tenure checkpoint truncate --force".
+func (w *world) truncate(last int64) {
+	w.t.Helper()
+	w.edit(func(since *groups.Snapshot, r edit.Request) (tenure.Checkpoint, error) {
+		return edit.Truncate(since, r, last)
+	})
+}
+
+func (w *world) edit(change func(*groups.Snapshot, edit.Request) (tenure.Checkpoint, error)) {
+	w.t.Helper()
 	records := w.operator()
-	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, w.snapshot(records), []tenure.Checkpoint{{
-		Group: group, PartitionID: "0", Position: tenure.At(sequenceNumber),
-		Ahead: seqset.Encode(sequenceNumber, 0, handled),
-	}}, &groups.RewriteOptions{TakeAway: true}))
+	since := w.snapshot(records)
+
+	c, err := change(since, edit.NewRequest("0", "operator"))
+	require.NoError(w.t, err)
+
+	options := &groups.RewriteOptions{TakeAway: true}
+	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, since, []tenure.Checkpoint{c}, options))
+}
+
+// expired returns how many events the process has counted as expired.
+func (p *process) expired(t *testing.T) int {
+	t.Helper()
+	return int(p.counter(t, "tenure_events_missed_total", "expired"))
 }
 
 // skipped returns the sequence numbers of the events that "tenure event list" shows.
@@ -332,23 +381,46 @@ type reader func(ctx context.Context, limit int) (page, error)
 func (r reader) Read(ctx context.Context, limit int) (page, error) { return r(ctx, limit) }
 func (reader) Close() error                                        { return nil }
 
-func (stream) Group() tenure.Group { return group }
-
-func (s stream) Partitions(context.Context) ([]string, error) {
+func (s stream) Source() consumer.Source {
 	if s.ids == nil {
-		return []string{"0"}, nil
+		return onePartition()
 	}
-	return s.ids, nil
+	return consumer.Source{Group: group, Partitions: balancer.Fixed(s.ids...)}
+}
+
+func onePartition() consumer.Source {
+	return consumer.Source{Group: group, Partitions: balancer.Fixed("0")}
 }
 
 func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Position) (consumer.Reader[int64], error) {
 	return s.open(ctx, p.ID, at)
 }
 
-// withOffsets declares that a stream can start at an offset alone.
-type withOffsets struct{ consumer.Stream[int64] }
+// stating is a stream whose source is changed.
+type stating struct {
+	consumer.Stream[int64]
 
-func (withOffsets) ResumesAtOffsets() bool { return true }
+	edit func(*consumer.Source)
+}
+
+func (s stating) Source() consumer.Source {
+	source := s.Stream.Source()
+	s.edit(&source)
+	return source
+}
+
+// withOffsets declares that a stream can start at an offset alone.
+func withOffsets(s consumer.Stream[int64]) stating {
+	return stating{s, func(source *consumer.Source) { source.AcceptsOffsets = true }}
+}
+
+// withBounds declares that a stream has the events from 0 to last, in a generation.
+func withBounds(s consumer.Stream[int64], generation string, last int64) stating {
+	bounds := consumer.Bounds{Generation: generation, Earliest: tenure.Earliest(), Latest: tenure.At(last)}
+	return stating{s, func(source *consumer.Source) {
+		source.Bounds = func(context.Context, string) (consumer.Bounds, error) { return bounds, nil }
+	}}
+}
 
 // backlog returns a stream whose events all wait. Their sequence numbers are their indexes. edits change each event.
 func backlog(events int64, edits ...func(*event)) stream {

@@ -17,25 +17,27 @@ import (
 //
 // The ledger is the source of truth. Each checkpoint carries a summary of its [Record]. If a later record with the same
 // ID lacks some of those events, for example after a restore from a backup, the consumer logs a warning, rewinds, and
-// delivers them again. It does not redeliver events that were skipped, or that an operator's reset moved past. A reset
-// clears the summary.
+// delivers them again. So it does with the events that were skipped since the backup, but not with those that an
+// operator's reset moved past.
 type Ledger[T any] interface {
 	// Forget removes the sequence numbers above after from the partition's records of all generations, so that events
 	// with those numbers are applied again. It is called before Resume, if an operator has asked for it. It must do
 	// nothing if it has carried out the same request before: a former owner can repeat it at any time.
 	Forget(ctx context.Context, request string, after int64) error
 
-	// Resume is called before any event. It reads the record for the given stream generation (see
-	// [tenure.Position.Generation]). If the partition has no record for that generation, it must read the most recent
-	// record that it has: after a reset, the consumer may not know the generation. The events that follow may belong to
-	// yet another generation.
+	// Resume is called before any event. A partition has one record for each generation of its stream (see
+	// [Bounds].Generation), and Resume chooses the one in which all of this ledger's events are recorded:
+	//
+	//   - If generation is empty, the partition's newest record. The events then get that record's generation.
+	//   - If adopt is set and the only record has the empty generation, that one, which it renames. The stream has begun
+	//     to state a generation, and its events are the same.
+	//   - Otherwise the record of that generation.
+	//
+	// It creates the record if there is none. All that must be atomic, even against a former owner's late call: if two
+	// records held the same events, each would let them be applied once.
 	//
 	// A drain cancels ctx. After an error, the partition restarts with exponential backoff.
-	Resume(ctx context.Context, generation string) error
-
-	// Records returns the Generation and Applied of the partition's records of all generations. It is called after
-	// Resume if the checkpoint is new or was reset, to find out whether events could be applied twice.
-	Records(ctx context.Context) ([]Record, error)
+	Resume(ctx context.Context, generation string, adopt bool) error
 
 	// Apply is like the function of [Batch], but must omit the events that are already recorded. With
 	// [Options].Concurrency, it is called concurrently. To report the omitted events, call [Partition.CountDuplicates].
@@ -78,8 +80,9 @@ type Record struct {
 // Range is an inclusive range of sequence numbers.
 type Range struct{ From, To int64 }
 
-// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record has lost events or its ID has changed. It
-// does not count as a failure of the event: the consumer closes the ledger, opens a new one, and resumes.
+// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record has lost events, or has another ID or
+// generation. It does not count as a failure of the event: the consumer closes the ledger, opens a new one, and
+// resumes.
 var ErrLedgerChanged = errors.New("the ledger's record has changed")
 
 // WithLedger returns a handler that opens a ledger for each partition that the process acquires. size and wait are as
@@ -103,12 +106,12 @@ type verificationState struct {
 
 // intoLedgers delivers the partition's events to a ledger. Whenever that reports a change, it stores the progress, and
 // starts a new delivery with a new ledger, which rewinds if events were lost (rewind.go).
-func (o *ownership[T]) intoLedgers(start driver.Progress) error {
+func (o *ownership[T]) intoLedgers(stored driver.Progress, from origin) error {
 	backoff := retry.NewBackoff(100*time.Millisecond, 10*time.Second)
 	var changes int
 
 	for {
-		d := o.newDelivery(start)
+		d := o.newDelivery(stored, from)
 		err := d.intoLedger()
 		if !errors.Is(err, ErrLedgerChanged) || o.stopping.Err() != nil {
 			return err
@@ -132,7 +135,8 @@ func (o *ownership[T]) intoLedgers(start driver.Progress) error {
 			return err
 		}
 
-		start = d.safeProgress()
+		stored = d.progress.stored
+		from.progress = d.safeProgress()
 		if backoff.Wait(o.stopping) != nil {
 			return nil //nolint:nilerr // The partition drains.
 		}

@@ -1,6 +1,7 @@
 package consumer_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -26,7 +27,7 @@ type database struct {
 
 	mu       sync.Mutex
 	id, name string
-	latest   string         // the generation of the applied events
+	latest   string         // the generation of the only record
 	applied  map[int64]bool // by sequence number; false for a gap
 	rejects  func(n int64) bool
 	resumes  int
@@ -85,9 +86,8 @@ func (db *database) seen() (resumes, verifies int) {
 type ledger struct {
 	*database
 
-	generation string
-	knows      map[int64]bool
-	applying   atomic.Int64
+	knows    map[int64]bool
+	applying atomic.Int64
 }
 
 func (l *ledger) enter(call string) error {
@@ -107,27 +107,21 @@ func (l *ledger) check() error {
 	return nil
 }
 
-func (l *ledger) Resume(_ context.Context, generation string) error {
+func (l *ledger) Resume(_ context.Context, generation string, _ bool) error {
 	if err := l.enter("Resume"); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.resumes++
-	l.generation, l.knows = generation, maps.Clone(l.applied)
-	if len(l.applied) > 0 { // There is only one record to fall back to.
-		l.generation = l.latest
-	}
+	l.knows = maps.Clone(l.applied)
+	l.latest = cmp.Or(generation, l.latest)
 	return nil
 }
 
 func (l *ledger) Forget(_ context.Context, _ string, after int64) error {
 	l.change(func() { maps.DeleteFunc(l.applied, func(n int64, _ bool) bool { return n > after }) })
 	return nil
-}
-
-func (l *ledger) Records(context.Context) ([]consumer.Record, error) {
-	return []consumer.Record{l.Record()}, nil
 }
 
 func (l *ledger) Apply(ctx context.Context, events []event) error {
@@ -151,10 +145,7 @@ func (l *ledger) Apply(ctx context.Context, events []event) error {
 			l.applied[n] = n == e.Value
 		}
 	}
-	if l.knows = maps.Clone(l.applied); len(events) > 0 {
-		l.generation = events[0].Position.Generation()
-		l.latest = l.generation
-	}
+	l.knows = maps.Clone(l.applied)
 	return l.record(ctx, events)
 }
 
@@ -164,7 +155,7 @@ func (l *ledger) Record() consumer.Record {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	record := consumer.Record{ID: l.id, Name: l.name, Generation: l.generation}
+	record := consumer.Record{ID: l.id, Name: l.name, Generation: l.latest}
 	for _, r := range seqset.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
 		record.Applied = append(record.Applied, consumer.Range(r))
 	}

@@ -132,7 +132,11 @@ type greedyReader struct {
 	prefetched *object
 }
 
-func (*greedyReader) Requested() int { return 1 }
+func (r *greedyReader) Read(ctx context.Context, limit int) (page, error) {
+	p, err := r.reader(ctx, limit)
+	p.Requested = 1
+	return p, err
+}
 
 func (s *greedy) Open(ctx context.Context, p *consumer.Partition, at tenure.Position) (consumer.Reader[int64], error) {
 	read, err := s.open(ctx, p.ID, at)

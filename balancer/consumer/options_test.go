@@ -33,20 +33,17 @@ func TestOptions_Defaults(t *testing.T) {
 	require.NoError(t, problems.Err())
 }
 
-// numbering is a stream that states whether its numbers are dense.
-type numbering struct {
-	Stream[int]
-
-	isDense bool
+// numbering returns a stream that states whether its numbers are dense.
+func numbering(isDense bool) Stream[int] {
+	source := Source{Group: tenure.NewGroup("orders", "billing"), Partitions: balancer.Fixed("0"), Dense: isDense}
+	return Poll(source, time.Second, func(context.Context, string, tenure.Position) (Page[int], error) {
+		return Page[int]{}, nil
+	})
 }
-
-func (n numbering) HasDenseNumbers() bool { return n.isDense }
 
 func TestNew_BalancesByLoadOnlyIfNumbersAreDense(t *testing.T) {
 	t.Parallel()
 	lag := func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
-	silent := Poll(tenure.NewGroup("orders", "billing"), balancer.Fixed("0"), time.Second,
-		func(context.Context, string, tenure.Position) (Page[int], error) { return Page[int]{}, nil })
 	handler := Each(func(context.Context, Event[int]) error { return nil })
 
 	for name, test := range map[string]struct {
@@ -54,12 +51,11 @@ func TestNew_BalancesByLoadOnlyIfNumbersAreDense(t *testing.T) {
 		options balancer.Options
 		byLoad  bool
 	}{
-		"dense":             {numbering{silent, true}, balancer.Options{Lag: lag}, true},
-		"dense without lag": {numbering{silent, true}, balancer.Options{}, false},
-		"dense, by count":   {numbering{silent, true}, balancer.Options{Lag: lag, BalanceBy: balancer.ByCount}, false},
-		"sparse":            {numbering{silent, false}, balancer.Options{Lag: lag}, false},
-		"unstated":          {silent, balancer.Options{Lag: lag}, false},
-		"unstated, by load": {silent, balancer.Options{Lag: lag, BalanceBy: balancer.ByLoad}, true},
+		"dense":             {numbering(true), balancer.Options{Lag: lag}, true},
+		"dense without lag": {numbering(true), balancer.Options{}, false},
+		"dense, by count":   {numbering(true), balancer.Options{Lag: lag, BalanceBy: balancer.ByCount}, false},
+		"sparse":            {numbering(false), balancer.Options{Lag: lag}, false},
+		"sparse, by load":   {numbering(false), balancer.Options{Lag: lag, BalanceBy: balancer.ByLoad}, true},
 	} {
 		c, err := New(etcdtest.NewClient(t, etcdtest.Shared()), test.stream, handler, &Options{Options: test.options})
 		require.NoError(t, err, name)
@@ -87,10 +83,14 @@ func TestNew_ReportsAllProblems(t *testing.T) {
 		"Options.SkipAfter is", "Options.MaxConsecutiveSkips is", "Options.CheckpointCount is", "Options.ReadAhead is",
 		"Options.BufferBytes is")
 
-	stream := Poll[int](tenure.NewGroup("orders", "billing"), nil, 0, nil)
+	stream := Poll[int](Source{Group: tenure.NewGroup("orders", "billing"), ChecksGeneration: true}, 0, nil)
 	write := func(context.Context, []Event[int]) error { return nil }
 	requireProblems(New(nil, stream, Batch(0, -1, write).OnSkip(nil), nil))(
-		"Poll.partitions is", "Poll.interval is", "Poll.fetch is", "handler.size is", "handler.wait is", "handler.OnSkip is")
+		"stream.Source.Bounds is", "Poll.interval is", "Poll.fetch is",
+		"handler.size is", "handler.wait is", "handler.OnSkip is")
 	requireProblems(New(nil, stream, Batch(100, 0, write), &Options{ReadAhead: 99}))("at least the batch size")
 	requireProblems(New(nil, stream, Each[int](nil), nil))("handler is")
+
+	fetch := func(context.Context, string, tenure.Position) (Page[int], error) { return Page[int]{}, nil }
+	requireProblems(New(nil, Poll(Source{}, time.Second, fetch), Batch(1, 0, write), nil))("stream.Source.Partitions is")
 }

@@ -91,13 +91,13 @@ func TestPartition_WorksWithoutConsumer(t *testing.T) {
 	require.False(t, partition.HasOutsideOwners())
 }
 
-type rejectedStream struct{ stream }
-
-func (rejectedStream) Alive(context.Context) error { return errBroken }
-
 func TestAlive_AsksStream(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		p := w.start(rejectedStream{backlog(1)}, consumer.Batch(1, 0, w.record), options{})
+		rejected := stating{backlog(1), func(source *consumer.Source) {
+			source.Alive = func(context.Context) error { return errBroken }
+		}}
+
+		p := w.start(rejected, consumer.Batch(1, 0, w.record), options{})
 		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
 	})
 }

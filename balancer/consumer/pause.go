@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/balancer/internal/order"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/retry"
@@ -17,46 +18,54 @@ import (
 // pauseCheckInterval is how often an owner that has paused its partition checks whether an operator has resumed it.
 const pauseCheckInterval = 5 * time.Second
 
-// pauseReason returns the reason for pausing the partition after an error, or "" if the error needs no operator. The
-// reason is public, so it does not quote the error.
-func (o *ownership[T]) pauseReason(err error) string {
+// pauseReason returns the reason for pausing a partition after an error, or "" if the error needs no operator. The
+// reason is public, so it quotes no error of the stream.
+func pauseReason(p *Partition, err error) string {
+	command := func(name string) string { return fmt.Sprintf("tenure checkpoint %s '%s' '%s'", name, p.Group, p.ID) }
+
 	if truncated, ok := errors.AsType[*TruncatedError](err); ok {
 		return fmt.Sprintf("the stream has gone back to sequence number %d or earlier, and reuses the later numbers. "+
-			"With N as the last event that has survived, or -1 if none has, run: "+
-			"tenure checkpoint truncate '%s' '%s' --after N. "+
+			"With N as the last event that has survived, or -1 if none has, run: %s --after N. "+
 			"If a reset has put the checkpoint past the end, reset it again instead",
-			truncated.Last, o.consumer.group, o.partition.ID)
+			truncated.Last, command("truncate"))
 	}
 
-	overlap, ok := errors.AsType[*overlapError](err)
-	if !ok {
-		return ""
+	if broken, ok := errors.AsType[*order.Error](err); ok {
+		return fmt.Sprintf("%v. If the stream repeats events or returns them late, fix it. To handle a late one, run: "+
+			"%s --to sequence:%d, with --reapply for an exactly-once handler, which applies the later ones again",
+			broken, command("reset"), max(broken.Next-1, -1))
 	}
 
-	reset := fmt.Sprintf("tenure checkpoint reset '%s' '%s'", o.consumer.group, o.partition.ID)
-	if overlap.isRecreated {
-		return "the checkpoint was reset in an earlier generation of the stream. If the stream was recreated, and all its " +
-			"events are new, run: " + reset + " --to earliest --reapply"
+	if stale, ok := errors.AsType[*staleResetError](err); ok {
+		to := "offset:" + stale.to.Offset()
+		if stale.to.HasSequenceNumber() {
+			to = fmt.Sprint("sequence:", stale.to.SequenceNumber())
+		}
+
+		return fmt.Sprintf("the checkpoint was reset in another generation of the stream. If the position is meant for "+
+			"this one, as after a move to a mirror, run: %s --to %s --generation '%s'. If all its events are new, run: "+
+			"%[1]s --to earliest", command("reset"), to, stale.generation)
 	}
 
-	// With concurrent calls, a crash can leave event 5 unapplied although event 6 is applied. A reset to the last applied
-	// event would lose event 5, so we must not suggest it.
-	if overlap.hasHoles {
-		return fmt.Sprintf("only some events up to sequence number %d were applied, under another generation of the "+
-			"stream. To apply the others, run the previous version of the program until it has passed that number. "+
-			"To apply all again: %s --to POSITION --reapply", overlap.last, reset)
-	}
-
-	return fmt.Sprintf("events up to sequence number %d were applied under another generation of the stream. If they are "+
-		"the same events, run: %s --to sequence:%[1]d. To apply them again, reset with --reapply",
-		overlap.last, reset)
+	return ""
 }
 
-// pause pauses the partition. Failing would not do: a truncated stream soon grows past the checkpoint again, and the
-// next attempt would find nothing wrong.
-func (o *ownership[T]) pause(reason string, cause error) {
+// pauseIfNeeded pauses the partition if the error needs an operator, and reports whether it does. Failing would not do:
+// a truncated stream soon grows past the checkpoint again, a late event is behind the next reader, and the next attempt
+// would find nothing wrong.
+func (o *ownership[T]) pauseIfNeeded(cause error) bool {
+	reason := pauseReason(o.partition, cause)
+	if reason == "" {
+		return false
+	}
+
 	o.pausing <- struct{}{}
 	defer func() { <-o.pausing }()
+
+	// The reader and the watch of the bounds may both have found it.
+	if o.pausedFor != nil {
+		return true
+	}
 
 	control := groups.Control{Reason: reason, Failed: true}
 	if truncated, ok := errors.AsType[*TruncatedError](cause); ok {
@@ -67,11 +76,12 @@ func (o *ownership[T]) pause(reason string, cause error) {
 	// the ownership is lost, or if etcd rejects it. Then cause fails the partition like any other error.
 	if err := o.run.Records().PauseOwned(o.owned, o.run.Ownership(), control); err != nil {
 		loglimit.Off(o.log).Error("pausing the partition failed", zap.String("reason", reason), zap.Error(err))
-		return
+		return true
 	}
 
 	o.pausedFor = cause
 	loglimit.Off(o.log).Error("partition paused, it needs an operator", zap.String("reason", reason), zap.Error(cause))
+	return true
 }
 
 // awaitPause returns the result of a run whose delivery has ended with err. If the partition is paused, it first waits
@@ -100,6 +110,6 @@ func (o *ownership[T]) awaitPause(err error) error {
 
 // isResumed reports whether the pause is known to be gone.
 func (o *ownership[T]) isResumed(ctx context.Context) bool {
-	isPaused, err := o.run.Records().IsPaused(ctx, o.consumer.group, o.partition.ID)
+	isPaused, err := o.run.Records().IsPaused(ctx, o.partition.Group, o.partition.ID)
 	return err == nil && !isPaused
 }

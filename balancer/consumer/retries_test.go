@@ -125,18 +125,12 @@ func TestRetries_AreClearedByReset(t *testing.T) {
 // The new stream has another event with the same number.
 func TestRetries_DoNotApplyToRecreatedStream(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		inGeneration := func(generation string) stream {
-			return pages(
-				page{End: tenure.Earliest().WithGeneration(generation)},
-				page{Events: []event{{Position: tenure.At(0).WithGeneration(generation)}}},
-			)
-		}
-		first := w.start(inGeneration("a"), w.each(failsAt(tenure.RetryAfter(time.Hour, errBroken), 0)), options{})
+		first := w.start(newTopic("a", 0, 0), w.each(failsAt(tenure.RetryAfter(time.Hour, errBroken), 0)), options{})
 		pass(10 * time.Second)
 		require.NoError(t, first.stop())
 		require.NotEmpty(t, w.checkpoint().Retries)
 
-		w.start(inGeneration("b"), w.each(nil), options{})
+		w.start(newTopic("b", 0, 0), w.each(nil), options{})
 		require.Less(t, w.awaitHandled(1), 10*time.Second)
 	})
 }

@@ -48,7 +48,7 @@ func TestRewind_OnlyAfterRestore(t *testing.T) {
 		require.Len(t, w.logged("record is empty"), 1)
 		db.reject()
 		db.consume(backlog(20), options{})
-		w.rewrite(29)
+		w.reset(tenure.At(29))
 		db.consume(backlog(30), options{})
 		db.consume(backlog(32), options{})
 		require.Equal(t, []int64{10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 31}, w.handled())
@@ -115,13 +115,13 @@ func TestRewind_KeepsSkipsAndResets(t *testing.T) {
 		db.consume(backlog(10), options{SkipAfter: 1})
 		restore := db.backup()
 		db.reject(3, 15)
-		w.rewrite(4)
+		w.reset(tenure.At(4))
 		db.consume(backlog(20), options{SkipAfter: 1})
 		w.forgetSkipped()
 		db.reject()
 		for _, events := range []int64{5000, 5010} { // At first, nothing follows the reset.
 			if events == 5000 {
-				w.rewrite(4999)
+				w.reset(tenure.At(4999))
 			}
 			db.consume(backlog(events), options{})
 			want := db.effects()
@@ -131,36 +131,75 @@ func TestRewind_KeepsSkipsAndResets(t *testing.T) {
 			db.consume(backlog(events), options{})
 			require.Equal(t, want, db.effects())
 		}
+
+		// If the stream was restored too, event 15 and those of the reset are new ones.
+		fields := w.logged(rewinding)[0].ContextMap()
+		require.EqualValues(t, 1+4980, fields["passed"])
+		require.Contains(t, fields["remedy"], "--to sequence:9")
 	})
 }
 
-// The mark does not list that many skipped events, so the consumer finds them in etcd.
-func TestRewind_KeepsManySkips(t *testing.T) {
+// The summary does not list that many skipped events, so the consumer finds them in etcd.
+func TestRewind_KeepsManySkipsFromBeforeBackup(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
+		const events = 3*marks.MaxHoles + 1
 		db := newDatabase(w)
-		restore := db.backup()
 		db.rejects = func(n int64) bool { return n%2 == 1 }
-		db.consume(backlog(3*marks.MaxHoles), options{SkipAfter: 1})
-		want := db.effects()
-		require.Len(t, want, 3*marks.MaxHoles/2)
+		db.consume(backlog(events), options{SkipAfter: 1})
 		require.Less(t, len(w.checkpoint().Ledger), 8*marks.MaxHoles)
+
+		restore := db.backup()
 		db.reject()
+		db.consume(backlog(events+10), options{})
+		want := db.effects()
+
 		restore()
-		db.consume(backlog(3*marks.MaxHoles), options{})
+		db.consume(backlog(events+10), options{})
 		require.Equal(t, want, db.effects())
 	})
 }
 
 // An operator resets the checkpoint after a restore, before a consumer has noticed it.
-func TestRewind_IsOverriddenByReset(t *testing.T) {
+func TestRewind_SurvivesReset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		restore := db.backup()
 		db.consume(backlog(10), options{})
+
 		restore()
-		w.rewrite(7)
-		db.consume(backlog(10), options{})
-		require.Equal(t, []int64{8, 9}, db.effects())
+		w.reset(tenure.At(14))
+
+		db.consume(backlog(17), options{})
+		require.Equal(t, upTo(17, 10, 11, 12, 13, 14), db.effects())
+	})
+}
+
+// The stream is in the same database. The backup has the events up to 7, of which those up to 4 were applied.
+func TestRewind_SurvivesTruncate(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.consume(newTopic("a", 0, 4), options{})
+		restore := db.backup()
+		db.consume(newTopic("a", 0, 19), options{})
+
+		restore()
+		w.truncate(7)
+
+		db.consume(newTopic("a", 0, 9), options{})
+		require.Equal(t, upTo(10), db.effects())
+		require.EqualValues(t, 3, w.logged(rewinding)[0].ContextMap()["events"])
+	})
+}
+
+func TestRewind_NotForForgottenEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.consume(newTopic("a", 0, 19), options{})
+
+		w.truncate(7)
+
+		db.consume(newTopic("a", 0, 9), options{})
+		require.Empty(t, w.logged(rewinding))
 	})
 }
 
@@ -190,9 +229,8 @@ func TestRewind_WhenRecordReturns(t *testing.T) {
 			db.id, db.applied = strconv.Itoa(i), make(map[int64]bool)
 			db.consume(backlog(events), options{SkipAfter: 1})
 		}
-		db.reject()
 		restore()
-		db.consume(backlog(16), options{})
+		db.consume(backlog(16), options{SkipAfter: 1})
 		require.Equal(t, upTo(16, 8, 11), db.effects())
 		mark, _ := marks.Decode(w.checkpoint().Ledger)
 		require.Zero(t, mark.Missing)
@@ -224,70 +262,51 @@ func TestRewind_AlternatingRecordsRepeatNoEffects(t *testing.T) {
 	}
 }
 
-// taggedEvents returns a stream whose events have a generation, and whose pages end at a position without one. It can
-// also start at an offset, which is the number of the next event.
-func taggedEvents(events int64) consumer.Stream[int64] {
-	return withOffsets{consumer.Poll(group, balancer.Fixed("0"), time.Minute,
-		func(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
-			n := after.SequenceNumber() + 1
-			if !after.HasSequenceNumber() {
-				n, _ = strconv.ParseInt(after.Offset(), 10, 64)
-			}
-
-			for ; n < events && len(p.Events) < 3; n++ {
-				p.Events = append(p.Events, event{Value: n, Position: tenure.At(n).WithGeneration("first")})
-				p.End = tenure.At(n)
-			}
-			return p, nil
-		})}
-}
-
 func TestRewind_WarnsIfItUndoesResetToOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		db, s := newDatabase(w), taggedEvents(4)
+		db := newDatabase(w)
 		restore := db.backup()
-		db.consume(s, options{})
-		records := w.operator()
-		require.NoError(t, records.RewriteCheckpoints(w.ctx, w.snapshot(records),
-			[]tenure.Checkpoint{{Group: group, PartitionID: "0", Position: tenure.AtOffset("4")}}, nil))
-		db.consume(s, options{})
+		db.consume(backlog(4), options{})
+
 		restore()
-		db.consume(s, options{})
+		w.reset(tenure.AtOffset("400"))
+
+		db.consume(withOffsets(backlog(4)), options{})
 		require.Equal(t, upTo(4), db.effects())
 		require.Len(t, w.logged("undoes a reset"), 1)
 	})
 }
 
-// A reset clears the mark, and the next start stores a new one, even if no event arrives to reveal the generation.
-func TestResume_RestoreAfterResetIsNoticedWhileIdle(t *testing.T) {
+// An import leaves no summary. The next start stores a new one, even if no event arrives.
+func TestResume_RestoreAfterImportIsNoticedWhileIdle(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
-		db.consume(taggedEvents(3), options{})
+		db.consume(newTopic("a", 0, 2), options{})
 		restore := db.backup()
-		db.consume(taggedEvents(9), options{})
+		db.consume(newTopic("a", 0, 8), options{})
 
 		w.rewrite(8)
-		db.consume(taggedEvents(9), options{})
+		db.consume(newTopic("a", 0, 8), options{})
 		restore()
 
-		db.consume(taggedEvents(12), options{})
+		db.consume(newTopic("a", 0, 11), options{})
 		require.Equal(t, upTo(12), db.effects())
 	})
 }
 
-// The checkpoints have no generation, although the events in the record do.
-func TestRewind_PagesEndWithoutGeneration(t *testing.T) {
+// The group has started on a database without events, and has then run against another one for a while.
+func TestRewind_WhenEmptyRecordReturns(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
-		db.consume(taggedEvents(5), options{})
+		db.consume(newTopic("a", 0, -1), options{})
 		restore := db.backup()
-		db.consume(taggedEvents(12), options{})
+
+		db.id = "another"
+		db.consume(newTopic("a", 0, 9), options{})
+
 		restore()
-		db.consume(taggedEvents(12), options{})
-		require.Equal(t, upTo(12), db.effects())
-		w.rewrite(13)
-		db.consume(taggedEvents(16), options{})
-		require.Equal(t, upTo(16, 12, 13), db.effects())
+		db.consume(newTopic("a", 0, 9), options{})
+		require.Equal(t, upTo(10), db.effects())
 	})
 }
 
@@ -310,7 +329,7 @@ func TestLedger_MovesInGapsLeaveNoHoles(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		for _, end := range []int64{15, 17, 35, 55} {
-			db.consume(consumer.Poll(group, balancer.Fixed("0"), time.Second,
+			db.consume(consumer.Poll(onePartition(), time.Second,
 				func(_ context.Context, _ string, after tenure.Position) (page, error) {
 					next := min(after.SequenceNumber()+1, end)
 					if next%10 == 0 {
@@ -324,17 +343,39 @@ func TestLedger_MovesInGapsLeaveNoHoles(t *testing.T) {
 	})
 }
 
-// The rewind needs a list for the skipped events, one of which is the checkpoint's own.
-func TestRewind_KeepsSkipAtCheckpoint(t *testing.T) {
+// The stream is restored with the ledger, and has grown again before any member looks. So its events 7 and 11 are not
+// the ones that were skipped. Event 2 is, because the backup has later ones.
+func TestRewind_RepeatsSkipsSinceBackup(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		s := backlog(12)
 		db := newDatabase(w)
+		db.reject(2, 7, 11)
+		db.consume(backlog(5), options{SkipAfter: 1})
 		restore := db.backup()
-		db.reject(7, 11)
-		db.consume(s, options{SkipAfter: 1})
+		db.consume(backlog(12), options{SkipAfter: 1})
+
 		db.reject()
 		restore()
-		db.consume(s, options{})
-		require.Equal(t, upTo(12, 7, 11), db.effects())
+
+		db.consume(backlog(14), options{})
+		require.Equal(t, upTo(14, 2), db.effects())
+		require.Equal(t, []int64{2}, w.skipped())
+	})
+}
+
+// A relay deletes each row in the transaction that applies it, and crashes before its checkpoint.
+func TestLedger_AppliedEventsDoNotExpire(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		s := newTopic("a", 0, 19)
+		first := w.start(s, db.handler(), options{Options: balancer.Options{CheckpointInterval: time.Hour}})
+		db.awaitAll(20)
+		first.crash()
+
+		// Three more rows are deleted by mistake.
+		s.set("a", 23, 24)
+
+		second := w.start(s, db.handler(), options{})
+		w.awaitHandled(22)
+		require.Equal(t, 3, second.expired(t))
 	})
 }

@@ -9,15 +9,15 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// A reset can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator who
-// resubmits the skipped events would apply it twice.
+// A reset or a rewind can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator
+// who resubmits the skipped events would apply it twice.
 
 // maxDeletions keeps a checkpoint within etcd's limits for a transaction, however large the batch is.
 const maxDeletions = 100
 
 // loadSkipped reads the records of the partition's skipped events. If that fails, it halts the delivery.
 func (d *delivery[T]) loadSkipped() {
-	records, err := d.run.Records().ListSkippedOf(d.stopping, d.consumer.group, d.partition.ID)
+	records, err := d.run.Records().ListSkippedOf(d.stopping, d.partition.Group, d.partition.ID)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -34,20 +34,18 @@ func (d *delivery[T]) loadSkipped() {
 
 	d.skipped = make(map[int64]groups.SkippedEvent)
 	for _, event := range records {
-		isSameStream := event.Stream == d.start.Generation()
-
-		switch {
-		case !isSameStream || event.SequenceNumber > d.start.SequenceNumber():
+		if d.isOfRun(event) && event.SequenceNumber > d.start.SequenceNumber() {
 			// This event may be delivered again. Its record is kept without the error, which may be 1 KiB.
 			event.Error = ""
 			d.skipped[event.SequenceNumber] = event
-
-		case event.SequenceNumber == d.start.SequenceNumber():
-			// The previous owner stopped at a skip. Without its count, every deployment, crash and move would reset
-			// MaxConsecutiveSkips.
-			d.failures.skipsInARow = max(event.InARow, 0)
 		}
 	}
+}
+
+// isOfRun reports whether a skipped event has the run's generation. A recreated stream uses the same numbers for other
+// events. A missing generation matches any, as in a checkpoint: the stream may not have stated one at the time.
+func (d *delivery[T]) isOfRun(event groups.SkippedEvent) bool {
+	return !areOtherGenerations(event.Stream, d.start.Generation())
 }
 
 // skippedAmong returns the records of those events that were skipped before.
@@ -57,13 +55,7 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 	}
 
 	for i := range events {
-		at := events[i].Position
-		record, exists := d.skipped[at.SequenceNumber()]
-
-		// A recreated stream uses the same numbers for other events. A missing generation matches any, as in a checkpoint:
-		// "tenure event skip" records none if the checkpoint has none.
-		isRecreated := areOtherGenerations(record.Stream, at.Generation())
-		if exists && !isRecreated {
+		if record, exists := d.skipped[events[i].Position.SequenceNumber()]; exists {
 			records = append(records, record)
 		}
 	}

@@ -20,14 +20,14 @@ import (
 )
 
 // skipAndReset consumes a stream of ten events, skips the bad ones, and resets the checkpoint to a position.
-func (w *world) skipAndReset(s stream, to int64, bad ...int64) {
+func (w *world) skipAndReset(s consumer.Stream[int64], to int64, bad ...int64) {
 	w.t.Helper()
 	p := w.start(s, w.each(failsAt(tenure.Permanent(errBroken), bad...)), options{})
 	w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 9 })
 	require.NoError(w.t, p.stop())
 	require.Equal(w.t, bad, w.skipped())
 
-	w.rewrite(to)
+	w.reset(tenure.At(to))
 	w.done = nil
 }
 
@@ -77,12 +77,12 @@ func TestSkipped_RecordIsDeletedWhenEventSucceeds(t *testing.T) {
 // opaque, and the record of an operator's skip has none.
 func TestSkipped_EventIdentity(t *testing.T) {
 	t.Parallel()
-	streamOf := func(generation, offset string) stream {
-		return backlog(10, func(e *event) { e.Position = e.Position.WithGeneration(generation).WithOffset(offset) })
+	streamOf := func(generation, offset string) stating {
+		return withBounds(backlog(10, func(e *event) { e.Position = e.Position.WithOffset(offset) }), generation, 9)
 	}
 
 	for name, test := range map[string]struct {
-		before, after stream
+		before, after stating
 		stays         []int64
 	}{
 		"another generation":            {streamOf("monday", ""), streamOf("tuesday", ""), []int64{4}},

@@ -21,15 +21,13 @@ func (h hooks) call(method string) error {
 	return nil
 }
 
-func (h hooks) Apply(context.Context, []event) error { return h.call("Apply") }
-func (h hooks) Verify(context.Context) error         { return h.call("Verify") }
-func (h hooks) Close() error                         { return h.call("Close") }
-func (h hooks) Resume(context.Context, string) error { return h.call("Resume") }
-func (hooks) Record() consumer.Record                { return consumer.Record{} }
+func (h hooks) Apply(context.Context, []event) error       { return h.call("Apply") }
+func (h hooks) Verify(context.Context) error               { return h.call("Verify") }
+func (h hooks) Close() error                               { return h.call("Close") }
+func (h hooks) Resume(context.Context, string, bool) error { return h.call("Resume") }
+func (hooks) Record() consumer.Record                      { return consumer.Record{} }
 
 func (h hooks) Forget(context.Context, string, int64) error { return h.call("Forget") }
-
-func (h hooks) Records(context.Context) ([]consumer.Record, error) { return nil, h.call("Records") }
 
 func (h hooks) each() handler {
 	return consumer.Each(func(context.Context, event) error { return h.call("Each") })

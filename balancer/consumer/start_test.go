@@ -20,7 +20,6 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/groups"
-	marks "github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
@@ -28,7 +27,8 @@ import (
 type topic struct {
 	consumer.Stream[int64]
 
-	start consumer.Start
+	start  consumer.Start
+	isDown atomic.Bool
 
 	mu             sync.Mutex
 	generation     string
@@ -39,7 +39,12 @@ type topic struct {
 
 func newTopic(generation string, first, last int64) *topic {
 	s := &topic{generation: generation, first: first, last: last}
-	s.Stream = consumer.Poll(group, balancer.Fixed("0"), time.Second, s.fetch)
+
+	source := onePartition()
+	source.Bounds = s.bounds
+	source.Start = func(string) consumer.Start { return s.start }
+	s.Stream = consumer.Poll(source, time.Second, s.fetch)
+
 	return s
 }
 
@@ -56,6 +61,10 @@ func (s *topic) fetch(_ context.Context, _ string, after tenure.Position) (page,
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	if s.isDown.Load() {
+		return page{}, errBroken
+	}
+
 	s.fetches = append(s.fetches, after)
 	return numbered(between(max(after.SequenceNumber()+1, s.first), s.last)...), nil
 }
@@ -67,11 +76,13 @@ func (s *topic) fetched() []tenure.Position {
 	return slices.Clone(s.fetches)
 }
 
-func (s *topic) Start(string) consumer.Start { return s.start }
-
-func (s *topic) Bounds(context.Context, string) (consumer.Bounds, error) {
+func (s *topic) bounds(context.Context, string) (consumer.Bounds, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	if s.isDown.Load() {
+		return consumer.Bounds{}, errBroken
+	}
 
 	return consumer.Bounds{
 		Generation: s.generation, Earliest: tenure.At(s.first - 1), Latest: tenure.At(s.last),
@@ -87,17 +98,6 @@ func between(first, last int64) (numbers []int64) {
 }
 
 func at(generation string, n int64) tenure.Position { return tenure.At(n).WithGeneration(generation) }
-
-// store replaces the checkpoint of partition 0, as an operator's commands do.
-func (w *world) store(c tenure.Checkpoint) {
-	w.t.Helper()
-	c.Group = group
-	c.PartitionID = "0"
-
-	records := w.operator()
-	options := &groups.RewriteOptions{TakeAway: true}
-	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, w.snapshot(records), []tenure.Checkpoint{c}, options))
-}
 
 // awaitPause waits until partition 0 is paused and has no owner, and returns the reason.
 func (w *world) awaitPause() (reason string) {
@@ -266,26 +266,21 @@ func TestBounds_AreCheckedWhileBufferIsFull(t *testing.T) {
 	})
 }
 
-// offsetTopic is a topic that claims to resume at offsets.
-type offsetTopic struct{ *topic }
-
-func (offsetTopic) ResumesAtOffsets() bool { return true }
-
 func TestBounds_DoNotOverruleOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: tenure.At(0).WithOffset("1500")})
 		s := newTopic("a", 10, 19)
-		w.start(offsetTopic{s}, w.each(nil), options{})
+		w.start(withOffsets(s), w.each(nil), options{})
 
 		w.awaitHandled(1)
 		require.Equal(t, at("a", 0).WithOffset("1500"), s.fetched()[0])
 	})
 }
 
-// idleOffsetTopic is an offsetTopic whose readers are at the end.
-type idleOffsetTopic struct{ offsetTopic }
+// silent is a stream whose readers never return anything.
+type silent struct{ consumer.Stream[int64] }
 
-func (idleOffsetTopic) Open(context.Context, *consumer.Partition, tenure.Position) (consumer.Reader[int64], error) {
+func (silent) Open(context.Context, *consumer.Partition, tenure.Position) (consumer.Reader[int64], error) {
 	return reader(func(ctx context.Context, _ int) (page, error) {
 		<-ctx.Done()
 		return page{}, ctx.Err()
@@ -297,7 +292,7 @@ func TestStart_ResumesAtDeclaredOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		start := tenure.AtOffset("1500")
 		w.store(tenure.Checkpoint{Position: start})
-		w.start(withOffsets{pages(page{End: start.WithGeneration("a")}, numbered(15, 16))}, w.each(nil), options{})
+		w.start(withOffsets(pages(page{End: start}, numbered(15, 16))), w.each(nil), options{})
 
 		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 16 })
 		require.Equal(t, []int64{15, 16}, w.handled())
@@ -308,7 +303,7 @@ func TestStart_ResumesAtDeclaredOffset(t *testing.T) {
 // A stream may start at an offset alone, but must not go on with cursors once it has returned an event.
 func TestRead_OffsetAloneAfterEventFailsPartition(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		w.start(withOffsets{pages(numbered(0), page{End: tenure.AtOffset("next")})}, w.each(nil), options{})
+		w.start(withOffsets(pages(numbered(0), page{End: tenure.AtOffset("next")})), w.each(nil), options{})
 
 		w.await("the run fails", func() bool { return len(w.logged("handler failed")) > 0 })
 		require.Contains(t, w.logged("handler failed")[0].ContextMap()["error"], "without a sequence number")
@@ -318,7 +313,7 @@ func TestRead_OffsetAloneAfterEventFailsPartition(t *testing.T) {
 func TestBounds_GiveNoLagForOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: tenure.AtOffset("1500")})
-		w.start(idleOffsetTopic{offsetTopic{newTopic("a", 0, 999)}}, w.each(nil), options{})
+		w.start(silent{withOffsets(newTopic("a", 0, 999))}, w.each(nil), options{})
 
 		pass(time.Minute)
 		seen := w.snapshot(w.operator())
@@ -362,7 +357,7 @@ func TestTruncation_PausesPartition(t *testing.T) {
 			w.start(s, w.each(nil), options{})
 		},
 		"before an event that is handled ahead": func(w *world, s *topic) {
-			w.store(tenure.Checkpoint{Position: at("a", 9), Ahead: seqset.Encode(9, 0, []seqset.Range{{From: 30, To: 40}})})
+			w.store(withList(at("a", 9), seqset.Range{From: 30, To: 40}))
 			s.set("a", 0, 39)
 			w.start(s, w.each(nil), options{})
 		},
@@ -403,8 +398,7 @@ func TestTruncation_IsReportedByStream(t *testing.T) {
 		"in Open": {open: func(context.Context, string, tenure.Position) (reader, error) {
 			return nil, &consumer.TruncatedError{Last: 3}
 		}},
-		"in Read":                 failsAfter(20, func() error { return &consumer.TruncatedError{Last: 3} }),
-		"by a start that is back": pages(page{End: tenure.At(3)}, numbered(4)),
+		"in Read": failsAfter(20, func() error { return &consumer.TruncatedError{Last: 3} }),
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
 			w.rewrite(9)
@@ -479,7 +473,7 @@ func TestTruncation_LedgerForgetsLaterNumbers(t *testing.T) {
 		w.awaitPause()
 		s.set("a", 0, 119)
 
-		w.store(tenure.Checkpoint{Position: at("a", 39), Ledger: marks.NewForget(39).Encode()})
+		w.truncate(39)
 		w.resume()
 		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 119 })
 		require.Equal(t, append(upTo(100), between(40, 119)...), w.handled())
@@ -488,8 +482,8 @@ func TestTruncation_LedgerForgetsLaterNumbers(t *testing.T) {
 
 func TestStart_InNewGenerationDropsAheadList(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		w.store(tenure.Checkpoint{Position: at("a", 1), Ahead: seqset.Encode(1, 0, []seqset.Range{{From: 3, To: 3}})})
-		w.start(pages(page{End: at("b", -1)}, numbered(0, 1, 2, 3, 4)), w.each(nil), options{})
+		w.store(withList(at("a", 1), seqset.Range{From: 3, To: 3}))
+		w.start(newTopic("b", 0, 4), w.each(nil), options{})
 
 		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 4 })
 		require.Equal(t, upTo(5), w.handled())
@@ -533,7 +527,7 @@ func newBroker(began time.Time) *broker {
 		return []string{"0", "1", "2", "3", "4", "5"}, nil
 	}
 
-	b.Stream = consumer.Poll(group, partitions, time.Second,
+	b.Stream = consumer.Poll(consumer.Source{Group: group, Partitions: partitions}, time.Second,
 		func(_ context.Context, _ string, after tenure.Position) (page, error) {
 			if b.isDown.Load() {
 				return page{}, errBroken
@@ -607,7 +601,7 @@ func TestOutage_ForOneMovesItsPartitions(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		cutOff := newBroker(time.Now())
 		ping := func(ctx context.Context) error {
-			_, err := cutOff.Partitions(ctx)
+			_, err := cutOff.Source().Partitions(ctx)
 			return err
 		}
 		w.start(cutOff, w.each(nil), options{Options: balancer.Options{Check: ping}})
@@ -622,5 +616,84 @@ func TestOutage_ForOneMovesItsPartitions(t *testing.T) {
 			return slices.Equal(w.owners(records), slices.Repeat([]string{"p2"}, 6))
 		})
 		require.Less(t, took, time.Minute)
+	})
+}
+
+// A deploy in the middle of a page must store the new generation too, or the next owner would start over again.
+func TestStart_InNewGenerationStampsEveryCheckpoint(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: at("a", 500)})
+		s := newTopic("b", 0, 99)
+
+		for _, events := range []int{30, 60, 100} {
+			p := w.start(s, w.each(takes(time.Second)), options{})
+			w.awaitHandled(events)
+			require.NoError(t, p.stop())
+			require.Equal(t, "b", w.checkpoint().Stream)
+		}
+
+		require.Equal(t, upTo(100), w.handled())
+	})
+}
+
+// The version before a deploy that added the bounds must not take the generation out of the checkpoint.
+func TestStart_WithoutBoundsKeepsGenerationOfCheckpoint(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: at("a", 4)})
+
+		w.start(backlog(10), consumer.Each(func(_ context.Context, e event) error {
+			assert.Equal(t, at("a", e.Value), e.Position)
+			return nil
+		}), options{})
+
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 9 })
+		require.Equal(t, "a", w.checkpoint().Stream)
+	})
+}
+
+// startingOver returns a stream like an event hub after a geo-replication: a reader that is given a position in it goes
+// back to the beginning. The first reader fails after the events 0 to 4.
+func startingOver() stating {
+	var opens atomic.Int64
+	s := stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
+		if opens.Add(1) == 1 {
+			return failsAfter(5, func() error { return errBroken }).open(ctx, id, after)
+		}
+		return pages(page{End: tenure.Earliest()}, numbered(upTo(10)...)).open(ctx, id, after)
+	}}
+
+	hub := newTopic("a", 0, 9)
+	hub.neverTruncated = true
+	return stating{s, func(source *consumer.Source) { source.Bounds = hub.bounds }}
+}
+
+func TestStart_GoesBackOnlyInNewRun(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.start(startingOver(), w.each(nil), options{})
+
+		w.awaitHandled(15)
+		require.Equal(t, append(upTo(5), upTo(10)...), w.handled())
+		require.Len(t, w.logged("handler failed"), 1)
+		require.Empty(t, w.logged("partition paused"))
+	})
+}
+
+func TestStart_DoesNotDelayDrainIfBoundsHang(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		stuck := make(chan struct{})
+		defer close(stuck)
+
+		p := w.start(stating{backlog(1), func(source *consumer.Source) {
+			source.Lag = func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
+			source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
+				<-stuck
+				return consumer.Bounds{}, errBroken
+			}
+		}}, w.each(nil), options{})
+		w.await("it owns the partition", func() bool { return w.Value(keyOf("ownership", "0")) != nil })
+
+		p.cancel()
+		took := w.await("it is released", func() bool { return w.Value(keyOf("ownership", "0")) == nil })
+		require.Less(t, took, time.Second)
 	})
 }

@@ -3,7 +3,6 @@ package consumer
 import (
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/tenure-go/tenure"
@@ -15,17 +14,16 @@ import (
 // checkpoint after the ledger is closed, so the summarizer keeps the last record that it has read.
 type summarizer struct {
 	// These are set before the delivery begins, and are copied into each summary.
-	rewound time.Time
-	missing time.Time
-	former  []ledger.Summary
+	rewound   time.Time
+	missing   time.Time
+	recreated bool
+	former    []ledger.Summary
 
 	// mu guards the next three fields. It is held while source runs, so that the ledger is not closed meanwhile.
 	mu     sync.Mutex
 	source func() Record // nil unless the ledger has resumed and is open
 	record Record        // the latest result of source
 	err    error         // set for good once source has panicked or returned an invalid record
-
-	isReset atomic.Bool // see [ledger.Summary].Reset
 }
 
 // attach sets the function that returns the ledger's record.
@@ -89,7 +87,7 @@ func (s *summarizer) summarize(at tenure.Position, lastEvent int64) (string, err
 		At:         position,
 		Rewound:    s.rewound,
 		Missing:    s.missing,
-		Reset:      s.isReset.Load(),
+		Recreated:  s.recreated,
 		Former:     s.former,
 	}.Encode(), nil
 }

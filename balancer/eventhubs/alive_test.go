@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
@@ -28,7 +27,7 @@ func TestAlive_FailsAfterFiveMinutesOfRejections(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, stream.Close()) })
 
 	synctest.Test(t, func(t *testing.T) {
-		var checker consumer.LivenessChecker = stream
+		checker := stream.Source()
 		refuse := func() {
 			err := stream.client.Renew(t.Context(), stream.client.SDK(), "reading", unknownKeyError{})
 			require.ErrorIs(t, err, hubclient.ErrUnauthorized)

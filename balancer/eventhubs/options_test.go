@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
 func TestOptions_AllProblemsAreReported(t *testing.T) {
@@ -26,10 +25,11 @@ func TestOptions_AllProblemsAreReported(t *testing.T) {
 // Without these two, a consumer of an event hub would silently balance by count.
 func TestStream_IsDenseAndKnowsItsLag(t *testing.T) {
 	t.Parallel()
-	var stream interface {
-		consumer.Dense
-		consumer.Lagger
-	} = new(Stream)
+	const connectionString = "Endpoint=sb://ns/;SharedAccessKeyName=n;SharedAccessKey=a2V5"
+	stream, err := FromConnectionString(connectionString, "orders", "billing", nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, stream.Close()) })
 
-	require.True(t, stream.HasDenseNumbers())
+	require.True(t, stream.Source().Dense)
+	require.NotNil(t, stream.Source().Lag)
 }

@@ -71,7 +71,10 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 		return page{End: r.last}, nil
 	}
 
-	return r.nextPage(ctx), nil
+	next := r.nextPage(ctx)
+	next.Requested = r.link.requested + len(r.pending)
+
+	return next, nil
 }
 
 // receive waits for events, and makes them the pending ones.
@@ -234,15 +237,6 @@ func (r *reader) eventOf(received *azeventhubs.ReceivedEventData) Event {
 	}
 
 	return event
-}
-
-// Requested implements [consumer.Prefetcher].
-func (r *reader) Requested() int {
-	if r.link == nil {
-		return 0
-	}
-
-	return r.link.requested + len(r.pending)
 }
 
 // Close implements [consumer.Reader].

@@ -18,8 +18,7 @@ import (
 // recreated in that time.
 const hubAge = time.Second
 
-// Bounds implements [consumer.Bounded]. The generation is the hub's creation time.
-func (s *Stream) Bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
+func (s *Stream) bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
 	generation, _, err := s.generationWith(ctx, partition)
 	if err != nil {
 		return consumer.Bounds{}, err

@@ -35,7 +35,8 @@ func (w *world) startEtcd() *clientv3.Client { return etcdtest.Start(w.t).Client
 
 // stream returns a stream with these events in each partition.
 func (w *world) stream(partitions map[string][]event) consumer.Stream[int64] {
-	return consumer.Poll(w.group, balancer.Fixed(slices.Collect(maps.Keys(partitions))...), 10*time.Millisecond,
+	source := consumer.Source{Group: w.group, Partitions: balancer.Fixed(slices.Collect(maps.Keys(partitions))...)}
+	return consumer.Poll(source, 10*time.Millisecond,
 		func(_ context.Context, id string, after tenure.Position) (consumer.Page[int64], error) {
 			left := slices.DeleteFunc(slices.Clone(partitions[id]), func(e event) bool {
 				return e.Position.SequenceNumber() <= after.SequenceNumber()
@@ -249,7 +250,7 @@ func TestEvents_OutageSkipsNoEvent(t *testing.T) {
 	w := newWorld(t, clients()[0])
 	proxy := faultproxy.New(t, w.server.Addr())
 	var length, calls atomic.Int64
-	stream := consumer.Poll(w.group, balancer.Fixed("0"), 10*time.Millisecond,
+	stream := consumer.Poll(consumer.Source{Group: w.group, Partitions: balancer.Fixed("0")}, 10*time.Millisecond,
 		func(_ context.Context, _ string, after tenure.Position) (consumer.Page[int64], error) {
 			return consumer.Page[int64]{Events: span(after.SequenceNumber()+1, length.Load()-1)}, nil
 		})

@@ -2,10 +2,7 @@ package exactlyonce
 
 import (
 	"context"
-	"encoding/json"
 	"math/rand/v2"
-
-	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
 // isPartition is the condition that a row of :stream belongs to the partition in the first three arguments.
@@ -72,45 +69,4 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 
 		return nil
 	})
-}
-
-// Records implements [consumer.Ledger].
-func (l *eventLedger[Tx, T]) Records(ctx context.Context) ([]consumer.Record, error) {
-	key := l.key
-	query := statement{
-		sql: l.db.sql(`select cast(coalesce(json_object_agg(generation, cast(events as text)), '{}') as text)
-		from (select generation, range_agg(r) events from :stream s join :events e on e.stream_id = s.id, unnest(e.events) r
-			where ` + isPartition + ` group by generation) records`),
-		args: []any{key.handler, key.group, key.partition},
-	}
-
-	var text string
-	err := l.db.retry(ctx, l.partition.Logger(), causeOf, func() error {
-		if err := l.db.read(ctx, query, &text); err != nil {
-			return recordFailed("read the partition's records", err)
-		}
-
-		return nil
-	})
-
-	if err != nil {
-		return nil, err
-	}
-
-	var byGeneration map[string]string
-	if err := json.Unmarshal([]byte(text), &byGeneration); err != nil {
-		return nil, recordFailed("decode the partition's records", err)
-	}
-
-	records := make([]consumer.Record, 0, len(byGeneration))
-	for generation, events := range byGeneration {
-		applied, err := parseMultirange(events)
-		if err != nil {
-			return nil, recordFailed("decode the partition's records", err)
-		}
-
-		records = append(records, consumer.Record{Generation: generation, Applied: rangesOf(applied)})
-	}
-
-	return records, nil
 }

@@ -63,47 +63,6 @@ const (
 
 var errNoIdentity = errors.New("table tenure_identity is empty: finish the restore, or execute exactlyonce.Schema")
 
-// foundRecord is the result of [Database.findRecord].
-type foundRecord struct {
-	identity string // of the tables
-
-	key    recordKey // the key that was asked for, or that of another generation
-	exists bool      // an epoch has begun on that record
-}
-
-// findRecord finds the record with the given key, or else the partition's most recent record of another generation.
-func (db *Database[Tx]) findRecord(ctx context.Context, log *zap.Logger, key recordKey) (foundRecord, error) {
-	query := statement{
-		sql: db.sql(`select cast(i.id as text), coalesce(s.generation, $4), s.generation is not null
-		from (select generation from :stream where handler = $1 and consumer_group = $2 and partition = $3
-			order by generation = $4 desc, id desc limit 1) s
-		right join :identity i on true`),
-		args: key.args(),
-	}
-
-	found := foundRecord{key: key}
-	into := []any{&found.identity, &found.key.generation, &found.exists}
-	err := db.read(ctx, query, into...)
-
-	// If a process is paused in its takeover, a migration of :stream waits for it, and our read waits behind the
-	// migration. Only a takeover terminates the paused transaction, so the read is repeated in one.
-	if isTimeout(err) || isBlocked(err) {
-		err = db.takeOver(ctx, log, db.lockOfPartition(key), func(conn connection[Tx]) error {
-			return conn.row(ctx, query, into...)
-		})
-	}
-
-	if errors.Is(err, errNoRows) {
-		err = errNoIdentity
-	}
-
-	if err != nil {
-		return foundRecord{}, recordFailed("find the partition's record", err)
-	}
-
-	return found, nil
-}
-
 // storage is an SQL expression that builds the condition that a row of :events is still in the same file on the same
 // server.
 //
@@ -114,9 +73,30 @@ const storage = `format('pg_postmaster_start_time() = timestamptz %L and concat(
 	to_char(pg_postmaster_start_time() at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS.US+00'),
 	concat(pg_relation_filepath(tableoid)))`
 
+// chooseRecord is the statement that gives a record the epoch $5, and returns its ID and generation. $4 is the
+// generation that was asked for, and $6 allows a rename.
+//
+// No record without a generation is created while the partition has another. So if it is the newest, it is the only
+// one.
+const chooseRecord = `with newest as (
+		select id, generation from :stream where ` + isPartition + ` order by id desc limit 1
+	), renamed as (
+		update :stream set generation = $4, epoch = $5
+		where $6 and id = (select id from newest where generation = '')
+		returning id, generation
+	), taken as (
+		insert into :stream (handler, consumer_group, partition, generation, epoch)
+		select $1, $2, $3, coalesce(nullif($4, ''), (select generation from newest), ''), $5
+		where not exists (select from renamed)
+		on conflict (handler, consumer_group, partition, generation) do update set epoch = excluded.epoch
+		returning id, generation
+	)
+	select id, generation from renamed union all select id, generation from taken`
+
 // beginEpoch replaces the previous epoch, in any process, waits for its transactions, and reads what they have
-// recorded.
-func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key recordKey) (*epoch, error) {
+// recorded. It chooses the record as [consumer.Ledger].Resume describes, so the epoch's key may have another
+// generation.
+func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key recordKey, adopt bool) (*epoch, error) {
 	first := &row{}
 	begun := &epoch{
 		key:    key,
@@ -131,8 +111,14 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 	err := db.takeOver(ctx, log, begun.lock, func(conn connection[Tx]) error {
 		// pg_restore locks :events before :stream. If we locked them in the other order, a deadlock could abort the
 		// restore. So the first statement refers to :events, although it needs none of its rows.
-		inspect := statement{sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
-			from (select count(*) from :events where false) locked, :identity i`)}
+		//
+		// It also makes the takeovers of a partition wait for each other. If a version with a generation and one without both
+		// found no record, each would create its own, and both would apply the first event.
+		inspect := statement{
+			sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
+			from (select count(*) from :events where false) locked, pg_advisory_xact_lock($1) alone, :identity i`),
+			args: []any{lockOf(db.stream, "takeover", key.handler, key.group, key.partition)},
+		}
 
 		err := conn.row(ctx, inspect, &begun.identity, &isDurable)
 		if errors.Is(err, errNoRows) {
@@ -144,15 +130,8 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 		}
 
 		// From here on, the previous epoch can add no rows, see [Database.takeRow].
-		register := statement{
-			sql: db.sql(`insert into :stream (handler, consumer_group, partition, generation, epoch)
-				values ($1, $2, $3, $4, $5)
-			on conflict (handler, consumer_group, partition, generation) do update set epoch = excluded.epoch
-			returning id`),
-			args: append(key.args(), begun.number),
-		}
-
-		if err := conn.row(ctx, register, &begun.id); err != nil {
+		register := statement{sql: db.sql(chooseRecord), args: append(key.args(), begun.number, adopt)}
+		if err := conn.row(ctx, register, &begun.id, &begun.key.generation); err != nil {
 			return err
 		}
 
@@ -205,11 +184,12 @@ func (db *Database[Tx]) hasVersions(ids, versions string) string {
 		where not exists (select from :events e where e.epoch = $1 and e.id = known.id and e.version >= known.version))`)
 }
 
-// versions returns the IDs and versions, as SQL arrays, of the rows that contain sequence numbers at or after from.
+// versions returns the IDs and versions, as SQL arrays, of the rows that contain sequence numbers at or after from. An
+// empty row counts as if it contained -1.
 func (e *epoch) versions(from int64) (ids, versions string) {
 	var idList, versionList []string
 	for _, known := range e.rows {
-		if n := len(known.covers); n > 0 && known.covers[n-1].To >= from {
+		if seqset.Last(known.covers) >= from {
 			idList = append(idList, strconv.FormatInt(known.id, 10))
 			versionList = append(versionList, strconv.FormatInt(known.version, 10))
 		}
@@ -218,9 +198,10 @@ func (e *epoch) versions(from int64) (ids, versions string) {
 	return "{" + strings.Join(idList, ",") + "}", "{" + strings.Join(versionList, ",") + "}"
 }
 
-// isIntact reports whether the record still contains everything that the epoch has read and written.
+// isIntact reports whether the record still contains everything that the epoch has read and written. Even its empty
+// rows must be there: if the process has started on an empty database, a restore may bring back the previous tables.
 func (db *Database[Tx]) isIntact(ctx context.Context, of *epoch) (is bool, _ error) {
-	ids, versions := of.versions(0)
+	ids, versions := of.versions(-1)
 	query := statement{sql: `select ` + db.hasVersions("$2", "$3"), args: []any{of.number, ids, versions}}
 	if err := db.read(ctx, query, &is); err != nil {
 		return false, recordFailed("read the partition's record", err)

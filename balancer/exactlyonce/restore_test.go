@@ -22,7 +22,6 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
@@ -157,7 +156,7 @@ func TestVerify(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		a := w.start("a")
-		require.NoError(t, a.ledger.Resume(t.Context(), ""))
+		require.NoError(t, a.ledger.Resume(t.Context(), "", true))
 		require.NoError(t, a.ledger.Verify(t.Context()))
 		require.NoError(t, a.handle(0, 4))
 		epoch := w.number(`select epoch from tenure_stream`)
@@ -182,15 +181,15 @@ func TestRecord_Identity(t *testing.T) {
 	a := w.start("a")
 	identity := func(name string) string {
 		l := a.db.eventLedger(name, w.partition("0"), a.apply)
-		require.NoError(t, l.Resume(t.Context(), ""))
+		require.NoError(t, l.Resume(t.Context(), "", true))
 		return l.Record().ID + l.Record().Name
 	}
 	first, restore := identity("effects"), w.dump()
 	require.NotEqual(t, first, identity("renamed"))
-	require.NoError(t, a.ledger.Resume(t.Context(), ""))
+	require.NoError(t, a.ledger.Resume(t.Context(), "", true))
 
 	w.exec(`truncate tenure_identity`) // as in the middle of a restore that is not one transaction
-	err := a.handle(0, 0)
+	err := a.db.eventLedger("effects", w.partition("0"), a.apply).Resume(t.Context(), "", true)
 	require.ErrorIs(t, err, errNoIdentity)
 	require.True(t, isTransient(err))
 	w.exec(Schema)
@@ -207,7 +206,8 @@ func TestRestore_ConsumerReappliesLostEvents(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		var lengths [3]atomic.Int64
-		stream := consumer.Poll(w.group, balancer.Fixed("0", "1", "2"), 10*time.Millisecond,
+		source := consumer.Source{Group: w.group, Partitions: balancer.Fixed("0", "1", "2")}
+		stream := consumer.Poll(source, 10*time.Millisecond,
 			func(_ context.Context, id string, after tenure.Position) (consumer.Page[int64], error) {
 				partition := int64(id[0] - '0')
 				events := span(after.SequenceNumber()+1, lengths[partition].Load()-1)
@@ -247,68 +247,8 @@ func TestRestore_ConsumerReappliesLostEvents(t *testing.T) {
 	})
 }
 
-// After a reset, the checkpoint does not tell the generation of the events: either it has none, or only the pages have
-// one. The partition starts and stays idle, and then the database is restored.
-func TestResume_RestoreAfterResetIsNoticed(t *testing.T) {
-	t.Parallel()
-	for name, generations := range map[string]struct{ ofEvents, ofReset string }{
-		"only events have a generation":        {ofEvents: "first"},
-		"only the checkpoint has a generation": {ofReset: "first"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := newWorld(t, clients()[0])
-			etcd, a := w.startEtcd(), w.start("a")
-			handler := a.db.events("effects", 5, a.apply)
-			reading := make(chan struct{}, 1)
-			stream := func(length int64) consumer.Stream[int64] {
-				return consumer.Poll(w.group, balancer.Fixed("0"), 10*time.Millisecond,
-					func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[int64], _ error) {
-						select {
-						case reading <- struct{}{}:
-						default:
-						}
-						for _, e := range span(after.SequenceNumber()+1, length-1) {
-							e.Position = e.Position.WithGeneration(generations.ofEvents)
-							page.Events = append(page.Events, e)
-						}
-						return page, nil
-					})
-			}
-
-			w.consume(etcd, stream(3), handler, consumer.Options{}, 3)
-			restore := w.dump()
-			w.consume(etcd, stream(9), handler, consumer.Options{}, 9)
-			w.reset(etcd, tenure.At(8).WithGeneration(generations.ofReset))
-
-			<-reading
-			_, stop := w.run(etcd, stream(9), handler, consumer.Options{})
-			<-reading // The ledger has resumed.
-			stop()
-
-			restore()
-			w.consume(etcd, stream(12), handler, consumer.Options{}, 12)
-			w.requireEffects(12)
-		})
-	}
-}
-
-// reset replaces the checkpoint of partition 0, as "tenure checkpoint reset" does.
-func (w *world) reset(etcd *clientv3.Client, to tenure.Position) {
-	w.t.Helper()
-	records, err := groups.Open(etcd, "", zap.NewNop())
-	require.NoError(w.t, err)
-	defer records.Close()
-	mirror, err := records.Watch(w.t.Context(), w.group, &groups.WatchOptions{Checkpoints: true})
-	require.NoError(w.t, err)
-	defer mirror.Close()
-
-	checkpoints := []tenure.Checkpoint{{Group: w.group, PartitionID: "0", Position: to}}
-	require.NoError(w.t, records.RewriteCheckpoints(w.t.Context(), mirror.Snapshot(), checkpoints, nil))
-}
-
-// The backup has only the record of the stream before its recreation, which the ledger falls back to. All events of the
-// new stream are lost, although that record has the same numbers.
+// The backup has only the record of the stream before its recreation. All events of the new stream are lost, although
+// that record has the same numbers.
 func TestResume_BackupPredatesGeneration(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])

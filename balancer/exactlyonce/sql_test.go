@@ -57,7 +57,7 @@ func TestSQL_RetriesReadAfterStaleConnections(t *testing.T) {
 	db, err := SQL(t.Context(), pool)
 	require.NoError(t, err)
 	a := &process{world: w, db: databaseOf[*sql.Tx]{db, useSQL}}
-	a.use("0", a.apply)
+	a.resume("", true)
 
 	for range 3 * maxTries {
 		busy, err := pool.Conn(t.Context())
@@ -66,7 +66,7 @@ func TestSQL_RetriesReadAfterStaleConnections(t *testing.T) {
 	}
 
 	connector.stale.Store(3 * maxTries)
-	require.NoError(t, a.ledger.Resume(t.Context(), ""))
+	require.NoError(t, a.ledger.Verify(t.Context()))
 }
 
 // countingConnector counts what is done with its connections.

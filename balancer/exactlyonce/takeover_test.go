@@ -263,7 +263,7 @@ func TestTakeOver_TerminatesNothingElse(t *testing.T) {
 			assert.NoError(t, err)
 		})
 		w.awaitLock()
-		background.Go(func() { assert.NoError(t, b.ledger.Resume(patiently(t), "")) })
+		background.Go(func() { assert.NoError(t, b.ledger.Resume(patiently(t), "", true)) })
 		assert.Eventually(t, func() bool {
 			return w.number(`select count(*) from pg_stat_activity
 				where datname = current_database() and state = 'idle in transaction' and query like 'insert into effects%'`) == 2
@@ -312,7 +312,7 @@ func TestTakeOver_IsNotStarvedByBlockedReads(t *testing.T) {
 		}
 		w.awaitLocks(1 + connections)
 
-		require.NoError(t, b.ledger.Resume(ctx, ""))
+		require.NoError(t, b.ledger.Resume(ctx, "", true))
 	})
 }
 
@@ -332,7 +332,7 @@ func TestTakeOver_StartsIfFindingRecordIsBlocked(t *testing.T) {
 		<-p.paused
 		w.queueVacuum(&background, "tenure_stream")
 
-		require.NoError(t, b.ledger.Resume(patiently(t), ""))
+		require.NoError(t, b.ledger.Resume(patiently(t), "", true))
 	})
 }
 
@@ -375,7 +375,7 @@ func TestTakeOver_WaitsForOtherPrograms(t *testing.T) {
 	operator := w.inTransaction(`select from tenure_events for update`)
 
 	b := w.pgxLedger(w.pgx(w.url()), "effects", insertBatch)
-	require.ErrorContains(t, b.beginEpoch(t.Context(), b.key), "another transaction locks the record")
+	require.ErrorContains(t, b.beginEpoch(t.Context()), "another transaction locks the record")
 
 	require.NoError(t, operator.Commit())
 	require.NoError(t, b.Apply(t.Context(), span(0, 1)))
@@ -457,7 +457,7 @@ func TestTakeOver_OtherRoles(t *testing.T) {
 	b := w.pgxLedger(w.pgx(urlOf("b_"+w.name)), "effects", insertBatch)
 	resume := a.hold()
 
-	err := b.beginEpoch(t.Context(), b.key)
+	err := b.beginEpoch(t.Context())
 	require.ErrorContains(t, err, "a transaction of the previous owner has not ended")
 	require.ErrorContains(t, err, "grant pg_signal_backend")
 	require.Equal(t, byDatabase, causeOf(err))

@@ -102,8 +102,9 @@ func TestReadiness_RequiresAllMembers(t *testing.T) {
 		}
 		return consumer.Page[int]{Events: []consumer.Event[int]{{Position: tenure.At(0)}}}, nil
 	}
+	source := consumer.Source{Group: tenure.NewGroup("shop", "orders"), Partitions: balancer.Fixed("0")}
 	orders, err := consumer.New(p.etcd,
-		consumer.Poll(tenure.NewGroup("shop", "orders"), balancer.Fixed("0"), time.Minute, fetch),
+		consumer.Poll(source, time.Minute, fetch),
 		consumer.Each(func(context.Context, consumer.Event[int]) error {
 			select {
 			case <-repaired:

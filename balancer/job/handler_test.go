@@ -54,7 +54,7 @@ func TestSteps_LastCursorIsNotStored(t *testing.T) {
 			*n++
 			return *n == 10, nil
 		})).result())
-		done := f.await("the part is done", func(s *groups.Snapshot) bool { return s.Checkpoints["0"].Finished })
+		done := f.await("the part is done", func(s *groups.Snapshot) bool { return s.Checkpoints["0"].State.Finished })
 		require.Contains(t, done.Checkpoints["0"].String(), "offset 9")
 	})
 }

@@ -133,8 +133,7 @@ func (r *partRun) checkPosition(at tenure.Position) error {
 		PartitionID: r.part.ID,
 		OwnerID:     r.run.Ownership().OwnerID,
 		Position:    at,
-		Finished:    true,
-		Arrivals:    new(int64(math.MaxInt64)),
+		State:       tenure.CheckpointState{Finished: true, Arrivals: new(int64(math.MaxInt64))},
 	}
 
 	problems := new(validate.Problems)

@@ -49,7 +49,7 @@ func TestRun_CompletesEachPartOnce(t *testing.T) {
 		require.Equal(t, 1, late.logged(doneBefore))
 		require.Zero(t, late.logs.FilterLevelExact(zap.WarnLevel).Len(), "a recurring job often has nothing to do")
 		require.Equal(t, once(f.ids...), count.all())
-		require.True(t, f.awaitOwned(0).Checkpoints["0"].Finished)
+		require.True(t, f.awaitOwned(0).Checkpoints["0"].State.Finished)
 
 		f.reset("5", `{"sequence_number":3}`)
 		again := f.start("again", do)

@@ -38,11 +38,13 @@ position in --to:
 
 docs/positions.md describes the positions of each kind of stream.
 
+A number or an offset refers to the generation of the stream that the checkpoint has. If the stream
+has another one by now, as after a move to a mirrored topic, the consumer pauses the partition. The
+reason has the value for --generation that confirms the position.
+
 Exactly-once handlers skip the events that they have already applied to Postgres. With --reapply,
-they apply all events after the position, even for a second time. Without it, they pause a partition
-whose reset crosses a change of the stream's generation, because they cannot tell which of its events
-they have applied. Do not reset checkpoints after restoring the database: it is unnecessary, and it
-prevents the handlers from detecting the restore. See docs/exactly-once.md.
+they apply all events after the position, even for a second time. They need no reset after a restore
+of the database. See docs/exactly-once.md.
 
 ` + rewriteHelp
 
@@ -70,6 +72,8 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 		"`position` after which to continue: earliest, latest, a time (RFC 3339), sequence:N or offset:TEXT")
 	command.Flags().BoolVar(&f.reapply, "reapply", false,
 		"make exactly-once handlers apply all events after the position, even those that they have applied")
+	command.Flags().StringVar(&f.generation, "generation", "",
+		"the stream's `generation` that the position belongs to (default: that of the checkpoint)")
 	f.source.Define(command.Flags(), "", "the stream to read positions from")
 	return command
 }
@@ -232,9 +236,10 @@ type rewriteFlags struct {
 
 	all, force, dryRun, anyGroup bool
 
-	deletes bool // delete the checkpoints
-	reapply bool
-	to      string
+	deletes    bool // delete the checkpoints
+	reapply    bool
+	to         string
+	generation string
 
 	unread sync.Map // the partitions whose events a dry run could not read
 }
@@ -325,14 +330,17 @@ func (a *app) rewritePartitions(
 	})
 }
 
-// completeResets adds to the checkpoints of a reset what they inherit, and what exactly-once handlers must forget.
+// completeResets replaces the positions of a reset with whole checkpoints.
 func (f *rewriteFlags) completeResets(since *groups.Snapshot, wanted []tenure.Checkpoint) (err error) {
 	if f.deletes {
 		return nil
 	}
 
 	for i, c := range wanted {
-		wanted[i], err = edit.Reset(since, c, f.reapply && !f.isUnread(c.PartitionID))
+		to := c.Position.WithGeneration(cmp.Or(f.generation, c.Position.Generation()))
+		reapply := f.reapply && !f.isUnread(c.PartitionID)
+
+		wanted[i], err = edit.Reset(since, edit.NewRequest(c.PartitionID, operator()), to, reapply)
 		if err != nil {
 			return problem.Misuse("--reapply needs a position with a sequence number, but --to is "+f.to,
 				"Use --to sequence:N or --to earliest.")
@@ -417,10 +425,10 @@ func isDone(wanted tenure.Checkpoint, s *groups.Snapshot) bool {
 	generation := wanted.Position.Generation()
 	sameGeneration := generation == "" || generation == stored.Position.Generation()
 
-	// A reset also clears the ledger's summary and the retries.
-	sameExtras := wanted.Ledger == stored.Ledger && wanted.Retries == stored.Retries
+	// A rewrite keeps the arrival rate.
+	wanted.State.Arrivals = stored.State.Arrivals
 
-	return inspect.SamePosition(wanted, stored) && sameGeneration && sameExtras
+	return inspect.SamePosition(wanted, stored) && sameGeneration && wanted.State == stored.State
 }
 
 // showRewrites prints the changes for --dry-run.

@@ -377,9 +377,10 @@ func (s *groupScope) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) erro
 	}
 
 	for i := range wanted {
-		// Another group's ledger summary would look like a database restore.
+		// Another group's ledger summary would look like a database restore, and its request is not for this ledger.
 		if wanted[i].Group != s.group {
-			wanted[i].Ledger = ""
+			wanted[i].State.Ledger = ""
+			wanted[i].State.Forget = ""
 		}
 
 		// The partition's history shows who set the checkpoint.

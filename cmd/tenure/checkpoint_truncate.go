@@ -57,7 +57,7 @@ func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) err
 	}
 
 	group := inspect.Quoted(since.Group.String())
-	next, err := edit.Truncate(since, partition, last, operator())
+	next, err := edit.Truncate(since, edit.NewRequest(partition, operator()), last)
 	switch {
 	case errors.Is(err, edit.ErrNoSequenceNumber):
 		return problem.Misuse(fmt.Sprintf("partition %s has no checkpoint with a sequence number", partition),

@@ -17,6 +17,8 @@ type exported struct {
 	SequenceNumber int64 `json:"sequence_number"`
 	Offset, Stream string
 	Ahead, Ledger  string
+	Forget         string
+	Reset          bool
 }
 
 func TestCheckpointTruncate_KeepsSurvivingProgress(t *testing.T) {
@@ -35,10 +37,12 @@ func TestCheckpointTruncate_KeepsSurvivingProgress(t *testing.T) {
 		}
 
 		require.NoError(t, json.Unmarshal([]byte(s.command("checkpoint", "export", "shop/orders").stdout), &c))
-		request, isRequested := ledger.DecodeForget(c.Ledger)
-		require.True(t, isRequested, c.Ledger)
+		require.Equal(t, "record=shop", c.Ledger, "no command touches the summary")
+		request, _ := ledger.DecodeForget(c.Forget)
+
 		c.Ledger = ""
-		return c, request.After
+		c.Forget = ""
+		return c, request.After()
 	}
 
 	c, keeps := change("truncate shop/orders 0 --after 19")
@@ -56,7 +60,7 @@ func TestCheckpointTruncate_KeepsSurvivingProgress(t *testing.T) {
 
 	c, keeps = change("truncate shop/orders 0 --after 19", "truncate shop/orders 0 --after 30")
 	require.EqualValues(t, 19, c.SequenceNumber)
-	require.EqualValues(t, 30, keeps, "the operator can correct the number until an owner has seen it")
+	require.EqualValues(t, 19, keeps, "a second truncation brings no event back")
 
 	_, keeps = change("truncate shop/orders 0 --after 19", "reset shop/orders 0 --to sequence:7 --reapply")
 	require.EqualValues(t, 7, keeps)
@@ -64,6 +68,21 @@ func TestCheckpointTruncate_KeepsSurvivingProgress(t *testing.T) {
 	change("reset shop/orders 0 --to earliest --reapply")
 	s.command("checkpoint", "reset", "shop/orders", "0", "--to", "sequence:20").require(t, exitOK)
 	require.NotContains(t, s.command("checkpoint", "export", "shop/orders").stdout, "forget", "--reapply is taken back")
+}
+
+func TestCheckpointReset_NamesGeneration(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put("/tenure/v1/local/shop/orders/checkpoint/0", `{"sequence_number":999,"stream":"old"}`)
+	reset := func(args string) (c exported) {
+		s.command(strings.Fields("checkpoint reset shop/orders 0 "+args)...).require(t, exitOK)
+		require.NoError(t, json.Unmarshal([]byte(s.command("checkpoint", "export", "shop/orders").stdout), &c))
+		return c
+	}
+
+	require.Equal(t, exported{SequenceNumber: 799, Stream: "old", Reset: true}, reset("--to sequence:799"))
+	require.Equal(t, exported{SequenceNumber: 799, Stream: "new", Reset: true},
+		reset("--to sequence:799 --generation new"))
 }
 
 func TestCheckpointTruncate_RejectsBadInput(t *testing.T) {

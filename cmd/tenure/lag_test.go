@@ -43,7 +43,8 @@ func startStuck(t *testing.T, f *fleet) (stop func()) {
 	}
 	lag := func(context.Context, string, tenure.Position) (int64, error) { return 700, nil }
 
-	stream := consumer.Poll(tenure.NewGroup("redis", "orders"), balancer.Fixed("0", "1"), 50*time.Millisecond, fetch)
+	source := consumer.Source{Group: tenure.NewGroup("redis", "orders"), Partitions: balancer.Fixed("0", "1")}
+	stream := consumer.Poll(source, 50*time.Millisecond, fetch)
 	c, err := consumer.New(etcdtest.NewClient(t, strings.Split(f.endpoints, ",")), stream, consumer.Each(handle),
 		&consumer.Options{Options: balancer.Options{Logger: zap.NewNop(), OwnerID: "pod-1", Lag: lag}})
 	require.NoError(t, err)

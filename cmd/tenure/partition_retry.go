@@ -78,8 +78,7 @@ func (s *operation) retry(names []string) error {
 func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried []string, err error) {
 	var checkpoints []tenure.Checkpoint
 	for _, id := range ids {
-		if c, wasDelayed := edit.Retry(since.Checkpoints[id]); wasDelayed {
-			c.OwnerID = operator()
+		if c, wasDelayed := edit.Retry(since, edit.NewRequest(id, operator())); wasDelayed {
 			checkpoints = append(checkpoints, c)
 			retried = append(retried, id)
 		}

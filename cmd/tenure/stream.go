@@ -86,7 +86,7 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 		c := s.Checkpoints[id]
 
 		// Decode cannot fail, because the record was validated.
-		processed, _, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
+		processed, _, _ := seqset.Decode(c.State.Ahead, record.NullableNumber(c.Position))
 		lag, err := from.Lag(ctx, id, c.Position, processed)
 
 		mu.Lock()

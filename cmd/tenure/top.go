@@ -30,7 +30,7 @@ Failing partitions are listed first and stay on screen while you scroll. Owner n
 without their common prefix. "tenure member list" shows them in full.
 
 Rates are computed from the sequence numbers checkpointed in the last ten seconds. A Go
-consumer has rates only if its stream is consumer.Dense. Owners measure the lag every 30 s if their
+consumer has rates only if its stream's numbers are dense. Owners measure the lag every 30 s if their
 stream reports one. With --source, the command asks the stream itself, every ten seconds.`
 
 func (a *app) topCommand() *cobra.Command {

@@ -76,7 +76,8 @@ var runners = map[string]func(*clientv3.Client, tenure.Group, func(), balancer.O
 			next := tenure.At(after.SequenceNumber() + 1)
 			return consumer.Page[int]{Events: []consumer.Event[int]{{Position: next}}}, nil
 		}
-		return consumer.New(etcd, consumer.Poll(g, balancer.Fixed("0"), time.Minute, fetch),
+		source := consumer.Source{Group: g, Partitions: balancer.Fixed("0")}
+		return consumer.New(etcd, consumer.Poll(source, time.Minute, fetch),
 			consumer.Each(func(context.Context, consumer.Event[int]) error {
 				handle()
 				return nil

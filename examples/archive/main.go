@@ -56,7 +56,7 @@ func run(ctx context.Context, connectionString string) error {
 				}
 			}
 			return nil
-		}, &balancer.Options{Check: stream.Ping, Lag: stream.Lag, BalanceBy: balancer.ByLoad})
+		}, &balancer.Options{Check: stream.Ping, Lag: stream.Source().Lag, BalanceBy: balancer.ByLoad})
 	if err != nil {
 		return err
 	}

@@ -203,19 +203,44 @@ func (f *fleet) migrate(sql string) {
 	}, timeout, pollInterval)
 }
 
-func TestOutbox_WaitsForOperatorAfterRestore(t *testing.T) {
+// command builds the tenure command, and returns a function that runs it until it succeeds. A rewrite of a checkpoint
+// is refused until the owner has released the partition.
+func (f *fleet) command() func(args string) string {
+	f.t.Helper()
+
+	binary := filepath.Join(f.t.TempDir(), "tenure")
+	output, err := testkit.Command("go", "build", "-o", binary, "../../cmd/tenure").CombinedOutput()
+	require.NoError(f.t, err, "%s", output)
+
+	return func(args string) string {
+		f.t.Helper()
+
+		var output []byte
+		require.EventuallyWithT(f.t, func(t *assert.CollectT) {
+			command := testkit.Command(binary, strings.Fields(args)...)
+			command.Env = f.env
+
+			var err error
+			output, err = command.CombinedOutput()
+			assert.NoError(t, err, "%s", output)
+		}, timeout, pollInterval)
+		return string(output)
+	}
+}
+
+// backUp dumps the whole database: the outbox, the deliveries and their record.
+func (f *fleet) backUp() (restore func()) {
+	f.t.Helper()
+
+	dump, err := f.server.Dump("postgres")
+	require.NoError(f.t, err)
+	return func() { require.NoError(f.t, f.server.Restore("postgres", dump)) }
+}
+
+func TestOutbox_WaitsForOperatorAfterRestoreOfItsTables(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
-
-	binary := filepath.Join(t.TempDir(), "tenure")
-	output, err := testkit.Command("go", "build", "-o", binary, "../../cmd/tenure").CombinedOutput()
-	require.NoError(t, err, "%s", output)
-	tenure := func(args string) (string, error) {
-		command := testkit.Command(binary, strings.Fields(args)...)
-		command.Env = f.env
-		output, err := command.CombinedOutput()
-		return string(output), err
-	}
+	tenure := f.command()
 
 	execute(t, f.pool, publishing("a b"))
 	execute(t, f.pool, `create table backup as table outbox; create table backup_counters as table outbox_counters`)
@@ -229,17 +254,54 @@ func TestOutbox_WaitsForOperatorAfterRestore(t *testing.T) {
 
 	// The first two of these reuse the numbers of c and d, and the third takes the table past the checkpoint.
 	execute(t, f.pool, publishing("e f g"))
-	shown, err := tenure("partition show outbox/deliveries 0")
-	require.NoError(t, err, shown)
-	require.Contains(t, shown, "gone back to sequence number 1")
+	require.Contains(t, tenure("partition show outbox/deliveries 0"), "gone back to sequence number 1")
 
-	// The command refuses until the owner has released the partition.
-	require.EventuallyWithT(t, func(t *assert.CollectT) {
-		output, err := tenure("checkpoint truncate outbox/deliveries 0 --after 1")
-		assert.NoError(t, err, output)
-	}, timeout, pollInterval)
-	resumed, err := tenure("partition resume outbox/deliveries 0")
-	require.NoError(t, err, resumed)
-
+	tenure("checkpoint truncate outbox/deliveries 0 --after 1")
+	tenure("partition resume outbox/deliveries 0")
 	f.requireDelivered(process, "a b c d e f g")
+}
+
+func TestOutbox_DeliversRowsOfBackupAfterTruncate(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	tenure := f.command()
+
+	// The backup has c and d, but not their deliveries.
+	execute(t, f.pool, publishing("a b"))
+	f.requireDelivered(f.start("first"), "a b")
+	execute(t, f.pool, publishing("c d"))
+	restore := f.backUp()
+
+	execute(t, f.pool, publishing("e f"))
+	f.requireDelivered(f.start("second"), "a b c d e f")
+
+	// The operator names d as the last row, before any owner has seen that the record has gone back too.
+	restore()
+	tenure("checkpoint truncate outbox/deliveries 0 --after 3")
+
+	execute(t, f.pool, publishing("g"))
+	f.requireDelivered(f.start("third"), "a b c d g")
+}
+
+func TestOutbox_DeliversRowWithNumberOfSkippedOneAfterRestore(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t)
+	tenure := f.command()
+
+	execute(t, f.pool, publishing("a b"))
+	first := f.start("first")
+	f.awaitDeliveries()
+	restore := f.backUp()
+
+	// The handler fails at d, and an operator skips it.
+	f.migrate(`alter table deliveries add check (body <> 'd');` + publishing("c d e"))
+	f.awaitLog("event failed")
+	tenure("event skip outbox/deliveries 0 3")
+	execute(t, f.pool, `delete from outbox where body = 'd'`)
+	f.requireDelivered(first, "a b c e")
+
+	// The writers are back before the consumers, so the bounds show nothing. W gets the number of d.
+	restore()
+	execute(t, f.pool, publishing("V W X Y Z"))
+	f.requireDelivered(f.start("second"), "a b V W X Y Z")
 }

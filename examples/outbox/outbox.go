@@ -11,17 +11,20 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
-// outbox is the table as a stream. It must read from the primary, because a standby that lags looks like a restore.
-type outbox struct {
-	consumer.Stream[string]
+// outbox reads the table. It must use the primary, because a standby that lags looks like a restore.
+type outbox struct{ pool *pgxpool.Pool }
 
-	pool *pgxpool.Pool
-}
-
-func newOutbox(pool *pgxpool.Pool) *outbox {
+// newOutbox returns the table as a stream.
+func newOutbox(pool *pgxpool.Pool) consumer.Stream[string] {
 	o := &outbox{pool: pool}
-	o.Stream = consumer.Poll(tenure.NewGroup("outbox", "deliveries"), o.partitions, 250*time.Millisecond, o.fetch)
-	return o
+	source := consumer.Source{
+		Group:      tenure.NewGroup("outbox", "deliveries"),
+		Partitions: o.partitions,
+		Bounds:     o.bounds,
+		Dense:      true, // Each row gets the next number, so the group can balance by load.
+	}
+
+	return consumer.Poll(source, 250*time.Millisecond, o.fetch)
 }
 
 func (o *outbox) partitions(ctx context.Context) ([]string, error) {
@@ -52,9 +55,9 @@ func scanEvent(row pgx.CollectableRow) (consumer.Event[string], error) {
 	return consumer.Event[string]{Position: tenure.At(number), Key: customer, Value: body, Size: len(body)}, err
 }
 
-// Bounds implements [consumer.Bounded]. From it, the consumer learns the lag, and whether rows were deleted or the
+// bounds reports what a partition holds. From that, the consumer learns the lag, and whether rows were deleted or the
 // tables were recreated or restored.
-func (o *outbox) Bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
+func (o *outbox) bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
 	var generation string
 	var beforeFirst, last int64
 	err := o.pool.QueryRow(ctx, `
@@ -63,6 +66,3 @@ func (o *outbox) Bounds(ctx context.Context, partition string) (consumer.Bounds,
 
 	return consumer.Bounds{Generation: generation, Earliest: tenure.At(beforeFirst), Latest: tenure.At(last)}, err
 }
-
-// HasDenseNumbers implements [consumer.Dense], so busy partitions are spread among the processes.
-func (*outbox) HasDenseNumbers() bool { return true }

@@ -105,7 +105,8 @@ func TestSerialIDs_LoseLateCommit(t *testing.T) {
 		events, err := pgx.CollectRows(rows, scanEvent)
 		return consumer.Page[string]{Events: events}, err
 	}
-	stream := consumer.Poll(tenure.NewGroup("obvious", "test"), balancer.Fixed("0"), time.Second, fetch)
+	source := consumer.Source{Group: tenure.NewGroup("obvious", "test"), Partitions: balancer.Fixed("0")}
+	stream := consumer.Poll(source, time.Second, fetch)
 
 	err := balancertest.CheckStream(t.Context(), stream, "0", []string{"a", "b"}, identify,
 		&balancertest.StreamOptions[string]{
@@ -121,8 +122,8 @@ func TestFetch_ReportsRowsThatExpireWhileItReads(t *testing.T) {
 	t.Parallel()
 	_, pool := newDatabase(t)
 	execute(t, pool, `select publish(0, n::text) from generate_series(0, 9) n`)
-	stream := newOutbox(pool)
-	bounds, err := stream.Bounds(t.Context(), "0")
+	stream := &outbox{pool: pool}
+	bounds, err := stream.bounds(t.Context(), "0")
 	require.NoError(t, err)
 
 	execute(t, pool, `delete from outbox where number < 7`)

@@ -77,8 +77,11 @@ func consume(ctx context.Context, probes *health.Handler) error {
 	defer func() { _ = etcd.Close() }()
 
 	// Prefix, owner ID, TTL and drain timeout come from the environment, with the client.
-	stream := consumer.Poll(tenure.NewGroup("shop", "orders"), balancer.Fixed("0", "1", "2", "3", "4", "5"),
-		time.Second, fetch)
+	source := consumer.Source{
+		Group:      tenure.NewGroup("shop", "orders"),
+		Partitions: balancer.Fixed("0", "1", "2", "3", "4", "5"),
+	}
+	stream := consumer.Poll(source, time.Second, fetch)
 	c, err := consumer.New(etcd, stream, consumer.Each(handle), &consumer.Options{
 		Options: balancer.Options{Logger: logger, Check: check},
 	})

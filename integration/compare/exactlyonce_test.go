@@ -110,7 +110,8 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration) []candidate
 				}
 				return insert(ctx, tx, events[0].Value)
 			})
-		stream := consumer.Poll(groupOf(fmt.Sprint("turn-", latest.Add(1))), balancer.Fixed("0"), time.Second, endless)
+		source := consumer.Source{Group: groupOf(fmt.Sprint("turn-", latest.Add(1))), Partitions: balancer.Fixed("0")}
+		stream := consumer.Poll(source, time.Second, endless)
 		c, err := consumer.New(etcd, stream, handler, &consumer.Options{Concurrency: calls})
 		require.NoError(t, err)
 
@@ -172,7 +173,8 @@ func batchesExactlyOnce(t *testing.T, turn time.Duration) []candidate {
 					}
 					return err
 				})
-			stream := consumer.Poll(groupOf(fmt.Sprint("turn-", rand.Int64())), balancer.Fixed("0"), time.Second, endless)
+			source := consumer.Source{Group: groupOf(fmt.Sprint("turn-", rand.Int64())), Partitions: balancer.Fixed("0")}
+			stream := consumer.Poll(source, time.Second, endless)
 			c, err := consumer.New(etcd, stream, handler, nil)
 			require.NoError(t, err)
 

@@ -51,9 +51,9 @@ func newBacklog(partitions int) *backlog {
 
 func newLoadGroup() tenure.Group { return groupOf(fmt.Sprint("load-", time.Now().UnixNano())) }
 
-func (b *backlog) Group() tenure.Group { return b.group }
-
-func (b *backlog) Partitions(context.Context) ([]string, error) { return b.partitions, nil }
+func (b *backlog) Source() consumer.Source {
+	return consumer.Source{Group: b.group, Partitions: balancer.Fixed(b.partitions...)}
+}
 
 func (b *backlog) Open(_ context.Context, _ *consumer.Partition, after tenure.Position) (consumer.Reader[int], error) {
 	if b.opened.Add(1) == int64(len(b.partitions)) {
@@ -329,7 +329,8 @@ func idleHeap(etcd *apart, events int64) candidate {
 
 		// With this interval, the last checkpoints are stored before awaitRest sees a second without writes.
 		options := &consumer.Options{Options: balancer.Options{CheckpointInterval: 250 * time.Millisecond}}
-		stream := consumer.Poll(newLoadGroup(), balancer.Fixed(harness.Partitions(partitions)...), time.Minute, fetch)
+		source := consumer.Source{Group: newLoadGroup(), Partitions: balancer.Fixed(harness.Partitions(partitions)...)}
+		stream := consumer.Poll(source, time.Minute, fetch)
 		before := heldHeap()
 		c, err := consumer.New(etcd.client, stream, handler, options)
 		require.NoError(t, err)

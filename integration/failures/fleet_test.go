@@ -201,7 +201,8 @@ func (f *fleet) startConsumer(c condition, p program) *machine {
 	}).OnSkip(f.recordSkip)
 
 	client, _ := f.etcd.Client()
-	stream := consumer.Poll(group, balancer.Fixed(f.partitions...), eventInterval, f.fetch)
+	source := consumer.Source{Group: group, Partitions: balancer.Fixed(f.partitions...)}
+	stream := consumer.Poll(source, eventInterval, f.fetch)
 	member, err := consumer.New(client, stream, handler,
 		&consumer.Options{Options: m.options(p), Concurrency: p.concurrency, SkipAfter: p.skipAfter})
 	require.NoError(f.t, err)

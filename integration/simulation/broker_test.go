@@ -133,8 +133,15 @@ func (l *eventLog) mayLoseEvents() bool {
 func (l *eventLog) expire(s step) {
 	if l.mayLoseEvents() {
 		l.expired = max(l.expired, len(l.events)-s.N)
+		l.mayReportExpiry = l.mayReportExpiry || slices.ContainsFunc(l.events[:l.expired], l.mayBeUnhandled)
 		l.lose(l.events[:l.expired])
 	}
+}
+
+// mayBeUnhandled reports whether an owner may find no proof that an event was handled.
+func (l *eventLog) mayBeUnhandled(e *event) bool {
+	isRecorded := l.database.has(e) && l.checkpoint.State.Forget == ""
+	return !l.covers(e) && !isRecorded
 }
 
 // recreate deletes the partition, and creates it again.
@@ -178,25 +185,35 @@ func (l *eventLog) truncateTo(length int, hold time.Duration) {
 	l.holds--
 }
 
-const pollInterval = 2 * time.Second
-
-// stream is a member's connection to the broker. boundedStream adds the bounds.
-type (
-	stream        struct{ m *member }
-	boundedStream struct{ stream }
-)
-
-func newStream(m *member) consumer.Stream[*event] {
-	if m.program.Bounds {
-		return boundedStream{stream{m}}
+// dropReader silently cuts the connection of the partition's reader. Nothing is promised for a stream without bounds.
+func (l *eventLog) dropReader(step) {
+	if r := l.currentRun(); r.reader != nil && !r.reader.isDropped && r.reader.stream.m.program.Bounds && r.drops < 2 {
+		r.reader.isDropped = true
+		r.drops++
 	}
-
-	return stream{m}
 }
 
-func (s stream) Group() tenure.Group                              { return s.m.group.id }
-func (s stream) Partitions(ctx context.Context) ([]string, error) { return s.m.list(ctx) }
-func (s boundedStream) HasDenseNumbers() bool                     { return s.m.program.Dense }
+// repeatEvent makes the partition's reader break the order of its numbers.
+func (l *eventLog) repeatEvent(step) {
+	if r := l.currentRun(); r.reader != nil {
+		r.reader.repeats = true
+	}
+}
+
+const pollInterval = 2 * time.Second
+
+// stream is a member's connection to the broker.
+type stream struct{ m *member }
+
+func (s stream) Source() consumer.Source {
+	source := consumer.Source{Group: s.m.group.id, Partitions: s.m.list}
+	if s.m.program.Bounds {
+		source.Bounds = s.bounds
+		source.Dense = s.m.program.Dense
+	}
+
+	return source
+}
 
 // connect takes a round trip, and fails if the broker is unreachable.
 func (s stream) connect(ctx context.Context, l *eventLog) error {
@@ -206,14 +223,13 @@ func (s stream) connect(ctx context.Context, l *eventLog) error {
 
 	if w.faultOn(p.machine, func(how failure) bool { return how == failUnreachable }) != nil {
 		w.tracef("%v cannot reach the broker of %v", s.m, l.p)
-		l.mayRestartAt = w.now()
 		return errFault
 	}
 
 	return ctx.Err()
 }
 
-func (s boundedStream) Bounds(ctx context.Context, id string) (consumer.Bounds, error) {
+func (s stream) bounds(ctx context.Context, id string) (consumer.Bounds, error) {
 	defer s.m.process.w.lock()()
 
 	l := s.m.group.partition(id).log
@@ -233,7 +249,8 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 	l.streamsGetSequenceNumbers(at)
 
 	r := &reader{stream: s, log: l, run: l.runOf(p.FencingToken), after: at.SequenceNumber()}
-	r.run.reading = ctx.Done()
+	r.run.reader = r
+	l.runsHaveOneGeneration(r.run, s.m, at)
 	if s.m.program.Blocks {
 		return r, nil
 	}
@@ -245,7 +262,7 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 		return r.fetch(ctx, 50)
 	}
 
-	return consumer.Poll(s.Group(), s.Partitions, pollInterval, fetch).Open(ctx, p, at)
+	return consumer.Poll(s.Source(), pollInterval, fetch).Open(ctx, p, at)
 }
 
 // reader is a reader that waits for events.
@@ -254,6 +271,10 @@ type reader struct {
 	log    *eventLog
 	run    *run
 	after  int64
+
+	isDropped bool // Its connection is gone, and nothing tells it.
+	isWaiting bool // for that connection
+	repeats   bool // Its next page with events begins with one that it has returned before.
 }
 
 func (r *reader) Read(ctx context.Context, limit int) (page, error) {
@@ -285,6 +306,10 @@ func (r *reader) fetch(ctx context.Context, limit int) (found page, _ error) {
 		return page{}, err
 	}
 
+	if r.isDropped {
+		return page{}, r.hang(ctx)
+	}
+
 	from := l.indexAfter(r.after)
 	if from < l.expired {
 		return page{}, fmt.Errorf("%d has expired", r.after)
@@ -303,6 +328,16 @@ func (r *reader) fetch(ctx context.Context, limit int) (found page, _ error) {
 		}
 	}
 
+	r.run.drops = 0
+	if r.repeats && len(found.Events) > 0 && from > 0 {
+		l.world().tracef("%v gets %v of %v again", r.stream.m, l.events[from-1], l.p)
+		r.run.disorderedAt = l.world().now()
+		l.wasDisordered = true
+
+		again := r.deliver(l.events[from-1])
+		return page{Events: append([]delivered{again}, found.Events...), End: tenure.At(end)}, nil
+	}
+
 	if end > r.after {
 		r.after = end
 		found.End = tenure.At(end)
@@ -312,6 +347,15 @@ func (r *reader) fetch(ctx context.Context, limit int) (found page, _ error) {
 	}
 
 	return found, nil
+}
+
+// hang waits until the consumer gives up on the reader.
+func (r *reader) hang(ctx context.Context) error {
+	r.isWaiting = true
+	r.log.world().wait(ctx.Done(), never)
+	r.isWaiting = false
+
+	return ctx.Err()
 }
 
 func (l *eventLog) pageSize() int { return cmp.Or(l.p.group.spec.Input.PageSize, 50) }

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
@@ -41,7 +44,9 @@ type eventLog struct {
 	succeeded          map[tenure.Position]bool // without offsets
 
 	// When these have last happened, or 0. A partition may restart after a failure that is not a call's.
-	mayRestartAt, stalledAt, restoredAt, truncatedAt time.Duration
+	mayRestartAt, stalledAt, restoredAt, truncatedAt, pausedAt time.Duration
+
+	wasDisordered, mayReportExpiry bool
 
 	isAttended  bool // An operator is dealing with a pause.
 	isMisplaced int  // steps that have given it a checkpoint without a sequence number
@@ -49,16 +54,20 @@ type eventLog struct {
 
 // run is what one delivery of one ownership has done.
 type run struct {
-	owned   <-chan struct{} // closed when it ends; nil before its first call
-	reading <-chan struct{} // closed when its latest reader ends; nil before the first
+	owned <-chan struct{} // closed when it ends; nil before its first call
 
-	highestRead int64
-	generation  int // of that
+	reader       *reader // the latest one, or nil
+	stamp        *string // the generation that it has used so far, or nil
+	highestRead  int64
+	generation   int           // of that
+	drops        int           // readers that were dropped since one has last worked
+	disorderedAt time.Duration // when a reader has broken the order, or 0
 
 	calls          []*eventCall // in progress
 	calledAt       time.Duration
 	firstCallAt    time.Duration // the latest one that was no retry
 	retriedAt      time.Duration
+	succeededAt    time.Duration
 	failing        map[*event]*eventCall // events that wait for a retry, and why
 	failuresInARow int                   // not counting batches that are split
 	skipsInARow    int
@@ -98,8 +107,6 @@ type history struct {
 	settled outcome // when it was handled or skipped
 	token   int64   // of that call
 	wasLost bool    // by a restore
-
-	hiddenBy hiding
 
 	hadSkipRecord bool // when it was handled
 
@@ -213,7 +220,7 @@ func (c *consumers) newRunner(m *member) (runner, error) {
 		handler = consumer.WithLedger(in.batchSize(), in.BatchWait.get(), m.openLedger)
 	}
 
-	return consumer.New(m.process.client, newStream(m), handler.OnSkip(m.onSkip), &consumer.Options{
+	return consumer.New(m.process.client, stream{m}, handler.OnSkip(m.onSkip), &consumer.Options{
 		Options: m.options, Concurrency: in.Concurrency, RetryDelay: in.RetryDelay.get(), SkipAfter: in.SkipAfter,
 		MaxConsecutiveSkips: in.MaxConsecutiveSkips, CheckpointCount: in.CheckpointCount, ReadAhead: in.ReadAhead,
 		BufferBytes: int64(in.BufferBytes),
@@ -222,7 +229,36 @@ func (c *consumers) newRunner(m *member) (runner, error) {
 
 func (c *consumers) isResult(*member, error) bool { return false }
 func (c *consumers) endInput()                    {}
-func (c *consumers) checkHistory()                {}
+
+func (c *consumers) checkHistory() {
+	if !c.g.w.scenario.has("expire") {
+		return
+	}
+
+	for _, m := range c.g.members {
+		c.handledEventsDoNotExpire(m, m.countExpired())
+	}
+}
+
+// countExpired returns the number of expired events in the metrics of a consumer that has ended.
+func (m *member) countExpired() (expired float64) {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(m.runner.(*consumer.Consumer).Metrics()) //nolint:forcetypeassert // See newRunner.
+
+	families, err := registry.Gather()
+	require.NoError(m.process.w.t, err)
+
+	for _, family := range families {
+		for _, metric := range family.GetMetric() {
+			isExpired := func(label *dto.LabelPair) bool { return label.GetValue() == "expired" }
+			if family.GetName() == "tenure_events_missed_total" && slices.ContainsFunc(metric.GetLabel(), isExpired) {
+				expired += metric.GetCounter().GetValue()
+			}
+		}
+	}
+
+	return expired
+}
 
 func (l *eventLog) world() *world { return l.p.group.w }
 
@@ -383,6 +419,7 @@ func (c *eventCall) succeeded(all, fresh []delivered) {
 	l.skipsInARow = 0
 	c.run.skipsInARow = 0
 	c.run.failuresInARow = 0
+	c.run.succeededAt = c.world().now()
 	c.by.hasSucceeded = true
 	c.by.mayHaveWorked = true
 	c.by.process.w.happened("success", c.p)
@@ -545,9 +582,11 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 
 	switch kind, _, _ := strings.Cut(key, "/"); {
 	case kind == "checkpoint":
+		covered := filter(l.events, l.covers)
 		l.checkpoint, _, _ = record.DecodeCheckpoint([]byte(after))
-		l.ahead, _, _ = seqset.Decode(l.checkpoint.Ahead, record.NullableNumber(l.checkpoint.Position))
+		l.ahead, _, _ = seqset.Decode(l.checkpoint.State.Ahead, record.NullableNumber(l.checkpoint.Position))
 		if l.checkpoint.OwnerID != operatorID {
+			l.wasRewound(filter(covered, func(e *event) bool { return !l.covers(e) }))
 			l.checkCheckpoint()
 		}
 
@@ -559,46 +598,65 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 
 	case key == "control/pause/"+p.id && decode[groups.Control](after).Failed:
 		l.pausesHaveCause(decode[groups.Control](after))
+		l.pausedAt = l.world().now()
 		l.attend()
 	}
 }
 
-// wasReset updates the model after an operator's reset. A position of an earlier generation means the beginning.
-func (l *eventLog) wasReset(to tenure.Position, reapply bool) {
-	last := to.SequenceNumber()
-	if !l.isCurrent(to) {
+// wasRewound updates the model after an owner's checkpoint has uncovered events. After a restore, the skipped ones
+// among them start over.
+func (l *eventLog) wasRewound(uncovered []*event) {
+	if len(uncovered) == 0 || l.restoredAt == 0 {
+		return
+	}
+
+	for _, e := range uncovered {
+		if l.hasSkipRecord(e) && (e.fate == fatePassed || (e.fate != fateGone && e.state == stateSkipped)) {
+			e.fate = fateOwed
+			e.history = history{}
+		}
+	}
+
+	l.rewindsRepeatSkips()
+}
+
+// wasReset updates the model after an operator's reset. A position of an earlier generation passes no event.
+func (l *eventLog) wasReset(c tenure.Checkpoint) {
+	last := c.Position.SequenceNumber()
+	if !l.isCurrent(c.Position) {
 		last = -1
 	}
 
 	l.highestRead = max(l.highestRead, last)
 	l.skipsInARow = 0
 
+	request, _ := ledger.DecodeForget(c.State.Forget)
 	for _, e := range l.events {
+		isKept := e.number <= request.After()
 		isApplied := l.database.has(e)
+		isLost := !isApplied && isKept && l.summarizes(c, e)
 
 		switch {
 		case e.fate == fateGone || e.fate == fateUnsure:
-		case e.number <= last && !isApplied:
+		case e.number <= last && !isLost && !(isApplied && isKept):
 			e.fate = fatePassed
 		default:
 			e.fate = fateOwed
 		}
 
-		e.history = history{}
-		if isApplied && (e.number <= last || !reapply) && e.number <= l.forgetsAfter() {
+		e.history = history{wasLost: isLost}
+		if isApplied && isKept {
 			e.state = stateHandled
 		}
 	}
 }
 
-// forgetsAfter returns the number after which the stored checkpoint asks the ledger to forget events.
-func (l *eventLog) forgetsAfter() int64 {
-	stored, _, _ := record.DecodeCheckpoint(l.p.group.w.etcd.Value(l.p.group.prefix + "checkpoint/" + l.p.id))
-	if request, isRequested := ledger.DecodeForget(stored.Ledger); isRequested {
-		return request.After
-	}
+// summarizes reports whether a checkpoint's summary has an event.
+func (l *eventLog) summarizes(c tenure.Checkpoint, e *event) bool {
+	summary, _ := ledger.Decode(c.State.Ledger)
+	has := func(s ledger.Segment) bool { return s.From <= e.number && e.number <= s.To }
 
-	return math.MaxInt64
+	return l.isCurrent(tenure.Position{}.WithGeneration(summary.Generation)) && slices.ContainsFunc(summary.Applied, has)
 }
 
 // wasTruncatedByHand updates the model after "tenure checkpoint truncate". All events after last count as new.
@@ -609,21 +667,10 @@ func (l *eventLog) wasTruncatedByHand(last int64) {
 	}
 
 	l.highestRead = last
-	l.skipsInARow = 0
-	l.endDelays()
-
 	for _, e := range l.events {
-		e.attempts = nil
-
-		switch {
-		case e.fate == fateGone:
-		case e.number > last:
+		if e.fate != fateGone && e.number > last {
 			e.fate = fateOwed
 			e.history = history{}
-		case e.wasLost:
-			e.hiddenBy = hiddenByTruncate
-		case e.isOwed() && l.database.has(e):
-			e.hiddenBy = hiddenByDroppedReapply
 		}
 	}
 }
@@ -653,11 +700,17 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 		if !in.Blocks && len(owner.owned()) > 1 && l.pageSize()*eventBytes(nil) > share {
 			share = 0
 		}
+
+		// So can one large event.
+		if slices.ContainsFunc(owner.owned(), func(p *partition) bool { return p != l.p && p.log.holdsMoreThan(share) }) {
+			share = 0
+		}
 	}
 
 	for _, e := range l.events {
-		// A ledger may have applied an event that heads a failed batch.
-		if (e.state != statePending && !blocks(e)) || e.fate == fateGone || e.fate == fatePassed {
+		// A ledger may have applied an event that heads a failed batch. After a reset, such events also fill the buffer.
+		isDelivered := e.state == statePending || blocks(e) || (in.hasLedger() && !l.covers(e))
+		if !isDelivered || e.fate == fateGone || e.fate == fatePassed {
 			continue
 		}
 
@@ -679,6 +732,11 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 	}
 
 	return all, len(blocking) > 0
+}
+
+// holdsMoreThan reports whether the partition's buffer may hold an event of more than so many bytes.
+func (l *eventLog) holdsMoreThan(bytes int) bool {
+	return slices.ContainsFunc(l.events, func(e *event) bool { return e.size > bytes && e.state == statePending })
 }
 
 // eventBytes returns how much of BufferBytes an event uses, at most. nil stands for an ordinary one.
@@ -713,7 +771,7 @@ func (c *consumers) remaining(p *partition) (n int, isStuck bool) {
 
 	// Each attempt brings a skip closer, too.
 	n = 10 * len(due)
-	retries, _ := record.DecodeRetries(l.checkpoint.Retries)
+	retries, _ := record.DecodeRetries(l.checkpoint.State.Retries)
 	for _, r := range retries {
 		if slices.Contains(due, l.numbered(r.SequenceNumber)) {
 			n -= min(r.Attempts, l.program().SkipAfter)

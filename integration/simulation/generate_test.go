@@ -128,9 +128,9 @@ func (g *generator) aroundConsumer() {
 	g.moments = append(g.moments, "skip")
 	g.failures = append(g.failures, "unreachable", "undecodable")
 
-	data := []string{"add", "burst", "large", "compact stream", "outage of broker", "outage of broker"}
+	data := []string{"add", "burst", "large", "compact stream", "outage of broker", "outage of broker", "repeat"}
 	if spec.Program.Bounds {
-		data = append(data, "recreate", "expire", "truncate", "truncate")
+		data = append(data, "recreate", "expire", "truncate", "truncate", "drop reader")
 	}
 
 	g.actions = slices.Concat(g.someFailures(), g.someChanges(), some(g, 3, data...),
@@ -170,7 +170,7 @@ func (g *generator) aroundPositions() {
 	spec.Input.Every = pick(g, second, 3*second)
 	spec.Input.Silent = 0
 
-	data := []string{"truncate", "truncate", "recreate", "expire", "reset", "skip"}
+	data := []string{"truncate", "truncate", "recreate", "expire", "reset", "reset", "skip", "outage of broker"}
 	if spec.Program.hasLedger() {
 		data = append(data, "restore", "restore", "restore", "restore both", "empty database")
 	}

@@ -22,62 +22,11 @@ type knownFailure struct {
 func knownFailures() []knownFailure {
 	return []knownFailure{
 		{
-			// "tenure checkpoint truncate" replaces the summary from which the next owner would have seen a restore.
-			name:    "truncate-hides-restore",
-			rules:   []string{"keysStayInOrder", "groupsCatchUp", "healthyKeysAreNotDelayed"},
-			applies: owesEvent(hiddenByTruncate),
-		},
-		{
-			// It also replaces an earlier "tenure checkpoint reset --reapply" that no owner has seen yet.
-			name:    "truncate-drops-reapply",
-			rules:   []string{"keysStayInOrder", "groupsCatchUp", "checkpointsCoverOnlySettledEvents"},
-			applies: owesEvent(hiddenByDroppedReapply),
-		},
-		{
-			// A deploy that adds a generation starts a second record. A restore of the first one then goes unnoticed.
-			name:  "restore-before-generation",
-			rules: []string{"keysStayInOrder", "groupsCatchUp", "healthyKeysAreNotDelayed"},
-			applies: ofConsumer(func(l *eventLog) bool {
-				isLost := func(e *event) bool { return e.isOwed() && e.wasLost }
-				return l.hasGainedGeneration() && slices.ContainsFunc(l.events, isLost)
-			}),
-		},
-		{
-			// After a rollback of that deploy, events go to the first record again, which lacks those of the second.
-			name:  "rollback-applies-twice",
-			rules: []string{"repeatsHaveExcuse", "effectsHappenOnce"},
-			applies: ofConsumer(func(l *eventLog) bool {
-				return l.hasGainedGeneration() && l.p.lastOwner != nil && !l.p.lastOwner.program.Bounds
-			}),
-		},
-		{
-			// After five failed reads, no bounds are checked until the buffered events are handled.
-			name:    "outage-hides-truncation",
-			rules:   []string{"truncationsPause"},
-			applies: ofConsumer((*eventLog).hasLostReader),
-		},
-		{
-			// Nor is anything read, which can be forever if some retry is always running.
-			name:  "retries-keep-reader-closed",
-			rules: []string{"healthyKeysAreNotDelayed", "groupsCatchUp"},
-			applies: ofConsumer(func(l *eventLog) bool {
-				return l.hasLostReader() && len(l.currentRun().failing) > 0 && l.program().concurrency() > 1
-			}),
-		},
-		{
 			// An event that is retried forever counts as an outage, in which no younger event is skipped.
 			name:  "poison-blocks-skips",
 			rules: []string{"permanentErrorsSkip", "groupsCatchUp"},
 			applies: ofConsumer(func(l *eventLog) bool {
 				return l.hasFailed(func(c *eventCall) bool { return c.wasBehindOlder && c.fault.how == failPermanent })
-			}),
-		},
-		{
-			// The count of consecutive skips is read from the last one's record, if that has the checkpoint's generation.
-			name:  "generation-resets-skip-count",
-			rules: []string{"consecutiveSkipsSurviveMoves"},
-			applies: ofConsumer(func(l *eventLog) bool {
-				return !l.p.group.spec.Program.Bounds && l.checkpoint.Position.Generation() != ""
 			}),
 		},
 		{
@@ -119,13 +68,6 @@ func knownFailures() []knownFailure {
 			}),
 		},
 		{
-			// A checkpoint does not remember a database without events. So if that comes back, it counts as a new one, and
-			// the events that were applied to another in the meantime stay lost.
-			name:    "empty-database-is-forgotten",
-			rules:   []string{"keysStayInOrder", "groupsCatchUp", "healthyKeysAreNotDelayed"},
-			applies: owesEvent(hiddenByEmptyRecord),
-		},
-		{
 			// The next owner reads the ownership, and then watches it from that revision. If anything was written in
 			// between, etcd serves the watch only with its next round of slow watchers, up to 100 ms later.
 			name:  "early-release-is-seen-late",
@@ -154,6 +96,14 @@ func knownFailures() []knownFailure {
 			},
 		},
 		{
+			// If a process is suspended between a failure and its report, the 5 s can be over first.
+			name:  "suspension-hides-failure",
+			rules: []string{"failingMembersAreNotReady"},
+			applies: func(p *partition) bool {
+				return p.failedAt > 0 && p.owner.process.suspended.overlap(p.failedAt, p.failedAt+100*time.Millisecond)
+			},
+		},
+		{
 			// Only a success makes up for a failure, even if all events are skipped and no more arrive.
 			name:  "unready-after-skips",
 			rules: []string{"membersBecomeReady"},
@@ -167,32 +117,6 @@ func knownFailures() []knownFailure {
 
 func ofConsumer(applies func(*eventLog) bool) func(*partition) bool {
 	return func(p *partition) bool { return p.log != nil && applies(p.log) }
-}
-
-// hiding is a known reason why the group cannot know that it owes an event.
-type hiding int
-
-const (
-	hiddenByTruncate hiding = iota + 1
-	hiddenByDroppedReapply
-	hiddenByEmptyRecord
-)
-
-func owesEvent(by hiding) func(*partition) bool {
-	return ofConsumer(func(l *eventLog) bool {
-		return slices.ContainsFunc(l.events, func(e *event) bool { return e.isOwed() && e.hiddenBy == by })
-	})
-}
-
-// hasGainedGeneration reports whether a deploy has given a generation to the stream of a ledger.
-func (l *eventLog) hasGainedGeneration() bool {
-	base := l.p.group.spec.Program
-	return base.hasLedger() && !base.Bounds && l.checkpoint.Position.Generation() != ""
-}
-
-// hasLostReader reports whether the owner's reader has ended in an outage of the broker, and no other has followed.
-func (l *eventLog) hasLostReader() bool {
-	return l.mayRestartAt > l.p.claimedAt && isClosed(l.currentRun().reading)
 }
 
 // hasFailed reports whether an event waits for a retry because of such a call.

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
@@ -16,7 +16,8 @@ import (
 // database has the effects of a partition's events, together with their record. A backup is a copy of it.
 type database struct {
 	id        string
-	commits   []commit // never changed in place
+	records   []string // their generations, with the newest last
+	commits   []commit // never changed in place, nor are the others
 	forgotten []string // the requests that it has carried out
 	takenAt   time.Duration
 }
@@ -48,16 +49,24 @@ func (d *database) applied(generation string) (all []seqset.Range) {
 	return all
 }
 
-// generations returns the generations that have a record, with the most recently written one last.
-func (d *database) generations() (all []string) {
-	for _, c := range slices.Backward(d.commits) {
-		if !slices.Contains(all, c.generation) {
-			all = append(all, c.generation)
+// open returns the generation of the record that [consumer.Ledger].Resume chooses.
+func (d *database) open(generation string, adopt bool) string {
+	switch {
+	case generation == "" && len(d.records) > 0:
+		return d.records[len(d.records)-1]
+
+	case adopt && slices.Equal(d.records, []string{""}):
+		d.records = []string{generation}
+		d.commits = slices.Clone(d.commits)
+		for i := range d.commits {
+			d.commits[i].generation = generation
 		}
+
+	case !slices.Contains(d.records, generation):
+		d.records = append(slices.Clip(d.records), generation)
 	}
 
-	slices.Reverse(all)
-	return all
+	return generation
 }
 
 func withRange(all []seqset.Range, r seqset.Range) []seqset.Range {
@@ -98,8 +107,8 @@ func (l *eventLog) replaceDatabase(with database) {
 	l.databaseChanges++
 	l.restoredAt = l.p.group.w.now()
 
-	// A reset clears the summary, so a restore before the next start is never detected.
-	_, isDetectable := ledger.Decode(l.checkpoint.Ledger)
+	// The events that it lacks may have expired.
+	l.mayReportExpiry = true
 
 	for _, e := range l.events {
 		switch isApplied := l.database.has(e); {
@@ -110,7 +119,9 @@ func (l *eventLog) replaceDatabase(with database) {
 			e.fate = fateUnsure
 		case !isApplied && e.state == stateHandled:
 			e.history = history{wasLost: true}
-			if !isDetectable && l.covers(e) {
+
+			// A reset has passed an event that no checkpoint knew to be applied.
+			if l.checkpoint.State.Reset && l.covers(e) && !l.summarizes(l.checkpoint, e) {
 				e.fate = fateUnsure
 			}
 		}
@@ -143,12 +154,6 @@ func (l *eventLog) useEmptyDatabase(s step) {
 
 	w.sleep(s.For.get())
 	l.replaceDatabase(backup)
-
-	for _, e := range l.events {
-		if e.wasLost && len(backup.commits) == 0 {
-			e.hiddenBy = hiddenByEmptyRecord
-		}
-	}
 }
 
 // connection is a consumer.Ledger.
@@ -157,6 +162,7 @@ type connection struct {
 	log   *eventLog
 	token int64
 
+	adopts  bool
 	changes int // of the database, up to the latest check
 
 	// Record must not block, so it does not use the world's mutex. Writers hold both.
@@ -182,17 +188,6 @@ func (m *member) openLedger(ctx context.Context, p *consumer.Partition) (consume
 	delete(l.runs, p.FencingToken)
 
 	return &connection{m: m, log: l, token: p.FencingToken}, nil
-}
-
-// read reads the record of a generation.
-func (c *connection) read(generation string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	c.id = c.log.database.id
-	c.generation = generation
-	c.known = c.log.database.applied(generation)
-	c.changes = c.log.databaseChanges
 }
 
 func (c *connection) Forget(_ context.Context, request string, after int64) error {
@@ -229,42 +224,32 @@ func (c *connection) Forget(_ context.Context, request string, after int64) erro
 	return nil
 }
 
-func (c *connection) Resume(_ context.Context, generation string) error {
+func (c *connection) Resume(_ context.Context, generation string, adopt bool) error {
 	defer c.m.process.w.lock()()
 
 	if c.log.p.isFenced(c.m, c.token) {
 		return errFault
 	}
 
-	if all := c.log.database.generations(); len(all) > 0 && !slices.Contains(all, generation) {
-		generation = all[len(all)-1]
-	}
-
-	c.read(generation)
-	return nil
-}
-
-func (c *connection) Records(context.Context) (all []consumer.Record, _ error) {
-	defer c.m.process.w.lock()()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	d := &c.log.database
-	for _, generation := range d.generations() {
-		all = append(all, recordOf(d.id, generation, d.applied(generation)))
-	}
+	c.adopts = adopt
+	c.changes = c.log.databaseChanges
+	c.id = d.id
+	c.generation = d.open(generation, adopt)
+	c.known = d.applied(c.generation)
 
-	return all, nil
+	return nil
 }
 
 func (c *connection) Record() consumer.Record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	return recordOf(c.id, c.generation, c.known)
-}
-
-func recordOf(id, generation string, applied []seqset.Range) consumer.Record {
-	r := consumer.Record{ID: id, Generation: generation}
-	for _, one := range applied {
+	r := consumer.Record{ID: c.id, Generation: c.generation}
+	for _, one := range c.known {
 		r.Applied = append(r.Applied, consumer.Range(one))
 	}
 
@@ -277,8 +262,12 @@ func (c *connection) Verify(context.Context) error {
 }
 
 func (c *connection) verify() error {
+	if c.changes == c.log.databaseChanges {
+		return nil
+	}
+
 	d := &c.log.database
-	if c.changes != c.log.databaseChanges && (c.id != d.id || !slices.Equal(c.known, d.applied(c.generation))) {
+	if d.open(c.generation, c.adopts) != c.generation || c.id != d.id || !slices.Equal(c.known, d.applied(c.generation)) {
 		return consumer.ErrLedgerChanged
 	}
 
@@ -293,10 +282,7 @@ func (c *connection) Apply(ctx context.Context, events []delivered) error {
 		return err
 	}
 
-	// An event is filed under its own generation.
-	if generation := events[0].Position.Generation(); generation != c.generation {
-		c.read(generation)
-	}
+	c.log.runsHaveOneGeneration(c.log.runOf(c.token), c.m, tenure.Earliest().WithGeneration(c.generation))
 
 	fresh := filter(events, func(e delivered) bool { return !seqset.Has(c.known, e.Value.number) })
 

@@ -144,6 +144,8 @@ func (p *partition) rewrite(since *groups.Snapshot, c tenure.Checkpoint, ops ...
 	return ok
 }
 
+func (p *partition) request() edit.Request { return edit.NewRequest(p.id, operatorID) }
+
 // resetTo is "tenure checkpoint reset --force". It returns the checkpoint that it has written.
 func (p *partition) resetTo(to tenure.Position, reapply bool) (_ tenure.Checkpoint, ok bool) {
 	since := p.group.snapshot()
@@ -151,9 +153,7 @@ func (p *partition) resetTo(to tenure.Position, reapply bool) (_ tenure.Checkpoi
 		return tenure.Checkpoint{}, false
 	}
 
-	wanted := tenure.Checkpoint{Group: p.group.id, PartitionID: p.id, OwnerID: operatorID, Position: to}
-	c, err := edit.Reset(since, wanted, reapply)
-
+	c, err := edit.Reset(since, p.request(), to, reapply)
 	return c, err == nil && p.rewrite(since, c)
 }
 
@@ -188,7 +188,7 @@ func (l *eventLog) resetByHand(s step) {
 func (l *eventLog) resetTo(to tenure.Position, reapply bool) bool {
 	c, ok := l.p.resetTo(to, reapply)
 	if ok {
-		l.wasReset(c.Position, reapply)
+		l.wasReset(c)
 	}
 
 	return ok
@@ -202,8 +202,7 @@ func (w *world) retry(s step) {
 	switch {
 	case since == nil:
 	case p.log != nil:
-		c, wasDelayed := edit.Retry(since.Checkpoints[p.id])
-		c.OwnerID = operatorID
+		c, wasDelayed := edit.Retry(since, p.request())
 		if wasDelayed && p.rewrite(since, c) {
 			p.log.endDelays()
 		}
@@ -235,7 +234,7 @@ func (l *eventLog) skipByHand(step) {
 		return
 	}
 
-	c, record, err := edit.Skip(since, p.id, e.number, operatorID)
+	c, record, err := edit.Skip(since, p.request(), e.number)
 	if e.isOwed() && !l.covers(e) {
 		l.commandsAreAccepted(err)
 	}
@@ -265,13 +264,34 @@ func (l *eventLog) attend() {
 	})
 }
 
-// repair is "tenure checkpoint truncate" after a truncation. In all other cases, it has all events applied again.
+// repair runs the command that the reason of a pause offers.
 func (l *eventLog) repair() bool {
+	w := l.world()
+
+	switch {
+	case !l.isCurrent(l.checkpoint.Position) && l.checkpoint.State.Reset && w.random.IntN(2) == 0:
+		return l.resetTo(l.positionBefore(w.random.IntN(len(l.events)+1)).WithGeneration(l.generationName()), false)
+	case !l.isCurrent(l.checkpoint.Position) && l.checkpoint.State.Reset:
+		return l.resetTo(tenure.Earliest(), false)
+	case l.isTruncated():
+		return l.truncateByHand()
+	}
+
+	// The stream has broken the order only once.
+	return true
+}
+
+// truncateByHand is "tenure checkpoint truncate". If there is no checkpoint to truncate, it has all events applied
+// again.
+func (l *eventLog) truncateByHand() bool {
 	p := l.p
 	since := p.group.snapshot()
+	if since == nil {
+		return false
+	}
 
 	last := l.survivor
-	c, err := edit.Truncate(since, p.id, last, operatorID)
+	c, err := edit.Truncate(since, p.request(), last)
 	if !l.isTruncated() || errors.Is(err, edit.ErrNoSequenceNumber) || !l.isCurrent(c.Position) {
 		return l.resetTo(tenure.Earliest(), true)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // The rules for consumers. That no event is lost follows from checkpointsCoverOnlySettledEvents and groupsCatchUp.
@@ -21,7 +22,9 @@ func (c *eventCall) checkStart(all, fresh []delivered) {
 	c.outagesSpaceRetries()
 
 	for _, one := range all {
+		c.p.log.runsHaveOneGeneration(c.run, c.by, one.Position)
 		if e := one.Value; e.fate == fateOwed || e.fate == fatePassed {
+			c.eventsHaveTheirGeneration(one)
 			c.coveredEventsAreNotDelivered(e)
 			c.gapsAreExact(one)
 		}
@@ -42,6 +45,8 @@ func (c *eventCall) checkStart(all, fresh []delivered) {
 
 // checkCheckpoint checks a checkpoint that a member has stored.
 func (l *eventLog) checkCheckpoint() {
+	l.resetsAreCarriedOutOnce()
+
 	for _, e := range l.events {
 		if e.fate == fateOwed && l.covers(e) {
 			e.checkpointsCoverOnlySettledEvents()
@@ -65,6 +70,8 @@ func (c *consumers) checkPeriodically() {
 			l.reportedEventIsToBlame()
 			l.truncationsPause()
 			l.idlePollsCheckBounds()
+			l.blockedReadersAreReplaced()
+			l.disorderPauses()
 		}
 	}
 }
@@ -200,7 +207,7 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 	isBusy := r.firstCallAt > w.now()-tick || slices.ContainsFunc(r.calls, func(c *eventCall) bool {
 		return !c.isRetry || c.by.program.CheckpointCount > 0
 	})
-	if isBusy || l.mayBeRestarting() || l.isTruncated() || l.isBlockedByLostEvent() {
+	if isBusy || l.mayBeRestarting() || r.drops > 0 || l.isTruncated() || l.isBlockedByLostEvent() {
 		return
 	}
 
@@ -247,7 +254,7 @@ func (l *eventLog) isBlockedByLostEvent() bool {
 // A partition that keeps failing says so, which "tenure partition list" shows.
 func (l *eventLog) failuresAreReported() {
 	w, r := l.world(), l.currentRun()
-	isFailing := len(r.failing) > 0 && r.failuresInARow > 0
+	isFailing := len(r.failing) > 0 && r.failuresInARow > 0 && r.succeededAt < w.now()-tick
 	if w.persists(r, time.Minute, isFailing && l.p.group.records["condition/"+l.p.id] == "") {
 		w.violatedf(l.p, "%v reports nothing", l.p.owner)
 	}
@@ -320,14 +327,10 @@ func (l *eventLog) consecutiveSkipsAreLimited(r *run) {
 	}
 }
 
-// The count survives restarts and moves, unless Concurrency is above 1 or the checkpoint has passed a gap.
+// The count survives restarts and moves.
 func (l *eventLog) consecutiveSkipsSurviveMoves() {
-	g := l.p.group
-	isStored := !g.spec.Input.Gaps && l.databaseChanges == 0 && len(l.p.takenAway) == 0 &&
-		!slices.ContainsFunc(l.events, func(e *event) bool { return e.fate != fateOwed }) &&
-		!slices.ContainsFunc(g.members, func(m *member) bool { return m.program.concurrency() > 1 })
-	if isStored && l.skipsInARow > l.program().maxSkips() {
-		g.w.violatedf(l.p, "%d events are skipped in a row", l.skipsInARow)
+	if l.skipsInARow > l.program().maxSkips() {
+		l.world().violatedf(l.p, "%d events are skipped in a row", l.skipsInARow)
 	}
 }
 
@@ -371,6 +374,67 @@ func (l *eventLog) streamsGetSequenceNumbers(at tenure.Position) {
 	}
 }
 
+// A run's readers, events and record all have one generation.
+func (l *eventLog) runsHaveOneGeneration(r *run, m *member, at tenure.Position) {
+	if r.stamp == nil {
+		r.stamp = new(at.Generation())
+	}
+
+	if at.Generation() != *r.stamp {
+		l.world().violatedf(l.p, "%v uses the generations %q and %q", m, *r.stamp, at.Generation())
+	}
+}
+
+// If the stream has bounds, that is the generation in which the event was published.
+func (c *eventCall) eventsHaveTheirGeneration(one delivered) {
+	if c.by.program.Bounds && one.Position.Generation() != c.p.log.generationName() {
+		c.world().violatedf(c.p, "%v gets %v in generation %q", c.by, one.Value, one.Position.Generation())
+	}
+}
+
+// An owner's checkpoint has neither the mark of a reset, nor a request to forget events.
+func (l *eventLog) resetsAreCarriedOutOnce() {
+	if state := l.checkpoint.State; state.Reset || state.Forget != "" {
+		l.world().violatedf(l.p, "the checkpoint of %s has %+v", l.checkpoint.OwnerID, state)
+	}
+}
+
+// A rewind passes no skipped event after the last one that the ledger still has, because its number may be reused.
+func (l *eventLog) rewindsRepeatSkips() {
+	last := seqset.Last(l.database.applied(l.checkpoint.Position.Generation()))
+	for _, e := range l.events {
+		if l.databaseChanges == 1 && e.number > last && l.covers(e) && e.state == stateSkipped && l.hasSkipRecord(e) {
+			l.world().violatedf(l.p, "the rewind to %v %v passes %v", l.checkpoint.Position, l.ahead, e)
+		}
+	}
+}
+
+// Only events that were never handled count as expired.
+func (c *consumers) handledEventsDoNotExpire(m *member, expired float64) {
+	mayReport := func(p *partition) bool { return p.log.mayReportExpiry }
+	if expired > 0 && !slices.ContainsFunc(c.g.partitions, mayReport) {
+		c.g.w.violatedf(nil, "%v counts %v", m, expired)
+	}
+}
+
+// A reader that returns nothing although there are later events is replaced after a minute, or two if the one before it
+// was blocked too. The bounds show that within 30 s.
+func (l *eventLog) blockedReadersAreReplaced() {
+	w, r := l.world(), l.currentRun()
+	isBehind := r.reader != nil && r.reader.isWaiting && r.reader.after < l.next-1
+	if w.persists(r.reader, time.Duration(r.drops)*time.Minute+35*time.Second, isBehind && r.generation == l.generation) {
+		w.violatedf(l.p, "the reader of %v stays at %d", l.p.owner, r.reader.after)
+	}
+}
+
+// A stream that breaks the order of its numbers pauses its partition. The other rules show that it repeats no event.
+func (l *eventLog) disorderPauses() {
+	w, r := l.world(), l.currentRun()
+	if w.persists(r, 5*time.Second, r.disorderedAt > l.pausedAt && !l.mayBeRestarting() && !l.isBlockedByLostEvent()) {
+		w.violatedf(l.p, "%v goes on", l.p.owner)
+	}
+}
+
 // A partition pauses within 30 s if its bounds end before what its owner has read, checkpointed or applied.
 func (l *eventLog) truncationsPause() {
 	if w := l.world(); w.persists(l.currentRun(), 35*time.Second, l.isTruncationVisible()) {
@@ -378,11 +442,15 @@ func (l *eventLog) truncationsPause() {
 	}
 }
 
+// maxReopenDelay is how long a partition may have no reader after an outage of the broker.
+const maxReopenDelay = 10 * time.Second
+
 // An idle owner that polls notices that sooner, because it checks the bounds after each poll that finds nothing.
 func (l *eventLog) idlePollsCheckBounds() {
 	w, r := l.world(), l.currentRun()
-	isIdle := !l.p.owner.program.Blocks && len(r.calls)+len(r.failing) == 0 && r.calledAt < w.now()-tick
-	if w.persists(r, 5*pollInterval, isIdle && l.isTruncationVisible() && count(l.events, (*event).isOwed) == 0) {
+	isIdle := !l.p.owner.program.Blocks && r.drops == 0 && len(r.calls)+len(r.failing) == 0 && r.calledAt < w.now()-tick
+	isDue := isIdle && l.isTruncationVisible() && count(l.events, (*event).isOwed) == 0
+	if w.persists(r, 5*pollInterval+maxReopenDelay, isDue) {
 		w.violatedf(l.p, "the stream ends at %d, and %v is at %d", l.next-1, l.p.owner, l.highestKnown())
 	}
 }
@@ -411,11 +479,12 @@ func (l *eventLog) highestKnown() int64 {
 	return max(highest, l.checkpoint.Position.SequenceNumber())
 }
 
-// A consumer pauses a partition only if its stream was truncated, or its ledger has a record of another generation.
+// A consumer pauses a partition only if its stream was truncated or has broken the order, or after a reset in an
+// earlier generation.
 func (l *eventLog) pausesHaveCause(pause groups.Control) {
 	hasCause := l.truncatedAt > 0
 	if pause.Survived == "" {
-		hasCause = l.program().hasLedger() && (l.generation > 0 || !l.p.group.spec.Program.Bounds)
+		hasCause = l.wasDisordered || (l.generation > 0 && len(l.p.takenAway) > 0)
 	}
 
 	if !hasCause {

@@ -49,6 +49,8 @@ func actions() map[string]action {
 
 		// The broker.
 		"outage of broker": (*world).brokerOutage,
+		"drop reader":      onLog((*eventLog).dropReader),
+		"repeat":           onLog((*eventLog).repeatEvent),
 		"burst":            onLog((*eventLog).burst),
 		"large":            onLog((*eventLog).publishLarge),
 		"compact stream":   onLog((*eventLog).compact),

@@ -41,8 +41,8 @@ type Config struct {
 	// Handle replaces the member's balancer.Handler, and follows the same rules.
 	Handle func(ctx context.Context, run Run) error
 
-	// HandlesAhead means that the handler skips the events in [Progress].Ahead. Otherwise the member removes that list
-	// from the checkpoint before it starts the handler.
+	// HandlesAhead means that the handler skips the events in [Progress].State.Ahead. Otherwise the member removes that
+	// list from the checkpoint before it starts the handler.
 	HandlesAhead bool
 
 	// Sparse is published in the member's record, see [groups.MemberRecord].Sparse.

@@ -1,13 +1,17 @@
 // Package edit computes the checkpoints that an operator's commands write: for a skip, a truncation, a reset and a
-// retry. It does no I/O. The command and the simulation call the same functions, and pass the results to
+// retry. The command and the simulation call the same functions, and pass the results to
 // [groups.Store.RewriteCheckpoints].
+//
+// The functions are pure. Each starts from the stored checkpoint, and changes only the fields that it names. So none of
+// them touches the ledger's summary, without which the next owner would not notice a restore of its database.
 package edit
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -21,19 +25,53 @@ import (
 // ErrNoSequenceNumber means that an edit needs a position with a sequence number, and has none.
 var ErrNoSequenceNumber = errors.New("the position has no sequence number")
 
-// Skip returns a partition's checkpoint as if the event had been handled, and the record of the skip. by names the
-// operator.
+// Request identifies one edit of one partition.
+type Request struct {
+	Partition string
+	Operator  string
+	Time      time.Time
+	ID        string // unique, see [ledger.Forget]
+}
+
+// NewRequest returns a request with the current time and a random ID.
+func NewRequest(partition, operator string) Request {
+	return Request{Partition: partition, Operator: operator, Time: time.Now(), ID: rand.Text()}
+}
+
+// stored returns the partition's checkpoint, signed by the operator. Its position is zero if there is none.
+func (r Request) stored(since *groups.Snapshot) tenure.Checkpoint {
+	c := since.Checkpoints[r.Partition]
+	c.Group = since.Group
+	c.PartitionID = r.Partition
+	c.OwnerID = r.Operator
+
+	return c
+}
+
+// forget returns a checkpoint's request to forget events, after a change. A ledger carries out each ID only once, so
+// other numbers need another ID.
+func (r Request) forget(pending string, change func(*ledger.Forget)) string {
+	// This cannot fail, because the record was validated.
+	request, _ := ledger.DecodeForget(pending)
+
+	change(&request)
+	if request.Encode() != pending {
+		request.ID = r.ID
+	}
+
+	return request.Encode()
+}
+
+// Skip marks an event as handled, in the position or in the list. It also returns the record of the skip.
 //
 // Errors: [ErrNoSequenceNumber] for the stored checkpoint; another error if the event does not block the partition.
-func Skip(
-	since *groups.Snapshot, partition string, event int64, by string,
-) (tenure.Checkpoint, groups.SkippedEvent, error) {
-	c := since.Checkpoints[partition]
+func Skip(since *groups.Snapshot, r Request, event int64) (tenure.Checkpoint, groups.SkippedEvent, error) {
+	c := r.stored(since)
 	if !c.Position.HasSequenceNumber() {
 		return c, groups.SkippedEvent{}, ErrNoSequenceNumber
 	}
 
-	handled, _, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
+	handled := handledAhead(c)
 	at, after, isNew := seqset.Insert(c.Position.SequenceNumber(), handled, event)
 	if !isNew {
 		return c, groups.SkippedEvent{}, fmt.Errorf("event %d is already handled", event)
@@ -41,10 +79,10 @@ func Skip(
 
 	// A mistyped number would skip an event that the handler has never tried. So the event must directly follow the
 	// checkpoint, precede an event that is already handled, or be the one that the owner has reported as failing.
+	failure := since.Failures[r.Partition]
 	followsCheckpoint := at != c.Position.SequenceNumber()
 	precedesHandled := len(handled) > 0 && event < handled[len(handled)-1].To
-	failing := since.Failures[partition].SequenceNumber
-	isFailing := failing != nil && *failing == event
+	isFailing := failure.SequenceNumber != nil && *failure.SequenceNumber == event
 	if !followsCheckpoint && !precedesHandled && !isFailing {
 		return c, groups.SkippedEvent{}, fmt.Errorf("the partition is not blocked at event %d", event)
 	}
@@ -53,94 +91,99 @@ func Skip(
 		c = record.WithNullable(c, &at, nil)
 	}
 
-	c.Ahead = seqset.Encode(at, 0, after)
-	c.OwnerID = by
+	c.State.Ahead = seqset.Encode(at, 0, after)
 
 	return c, groups.SkippedEvent{
-		Group: since.Group, PartitionID: partition, SequenceNumber: event, Stream: c.Position.Generation(),
-		OwnerID: by, Error: cmp.Or(since.Failures[partition].Error, "skipped by hand"), Time: time.Now(),
+		Group: since.Group, PartitionID: r.Partition, SequenceNumber: event, Stream: c.Position.Generation(),
+		OwnerID: r.Operator, Error: cmp.Or(failure.Error, "skipped by hand"), Time: r.Time,
 	}, nil
 }
 
-// Truncate returns a partition's checkpoint after its stream has lost the events after last. by names the operator.
+// Truncate cuts the position, the list and the retries to last, and asks a ledger to forget the later events. The
+// stream has lost those, and gives their numbers to new ones.
 //
 // Errors: [ErrNoSequenceNumber] for the stored checkpoint; another error if the partition's pause shows that last is
 // too high.
-func Truncate(since *groups.Snapshot, partition string, last int64, by string) (tenure.Checkpoint, error) {
-	old := since.Checkpoints[partition]
-	if !old.Position.HasSequenceNumber() {
-		return old, ErrNoSequenceNumber
+func Truncate(since *groups.Snapshot, r Request, last int64) (tenure.Checkpoint, error) {
+	c := r.stored(since)
+	if !c.Position.HasSequenceNumber() {
+		return c, ErrNoSequenceNumber
 	}
 
-	limit, err := strconv.ParseInt(since.Controls.Paused[partition].Survived, 10, 64)
+	limit, err := strconv.ParseInt(since.Controls.Paused[r.Partition].Survived, 10, 64)
 	if err == nil && last > limit {
-		return old, fmt.Errorf("the stream had gone back to %d or earlier", limit)
+		return c, fmt.Errorf("the stream had gone back to %d or earlier", limit)
 	}
 
-	// A checkpoint beyond the last surviving event moves back to it. If the group was lagging when the events were lost,
-	// its position stays, because it must still handle those that have survived.
-	next := tenure.Checkpoint{Group: since.Group, PartitionID: partition, OwnerID: by, Position: old.Position}
-	if number := old.Position.SequenceNumber(); number > last {
-		next.Position = tenure.At(last).WithGeneration(old.Position.Generation())
-	} else {
-		// New events will get the numbers of the lost ones. If those stayed listed as handled, the new ones would be
-		// skipped. Decode cannot fail, because the record was validated.
-		handled, _, _ := seqset.Decode(old.Ahead, &number)
-		lost := []seqset.Range{{From: last + 1, To: math.MaxInt64 - 1}}
-		next.Ahead = seqset.Encode(number, 0, seqset.Subtract(handled, lost))
+	// If the group was lagging when the events were lost, its position stays, because it must still handle those that
+	// have survived.
+	survivors := seqset.UpTo(handledAhead(c), last)
+	if c.Position.SequenceNumber() > last {
+		c = record.WithNullable(c, &last, nil)
 	}
 
-	request := ledger.NewForget(last)
-	request.Truncated = true
-	next.Ledger = request.Encode()
+	c.State.Ahead = seqset.Encode(c.Position.SequenceNumber(), 0, survivors)
 
-	return next, nil
+	isLost := func(entry record.Retry) bool { return entry.SequenceNumber > last }
+	c.State.Retries = record.EncodeRetries(slices.DeleteFunc(retriesOf(c), isLost))
+	c.State.Forget = r.forget(c.State.Forget, func(f *ledger.Forget) { f.Truncated = min(f.Truncated, last) })
+
+	return c, nil
 }
 
-// Reset completes the checkpoint that replaces the stored one in a reset. With reapply, it asks a ledger to forget the
-// events after the new position.
+// Reset sets the position, and clears what belongs to the old one: the list, the retries, the count of skips, and
+// whether the partition is finished. With reapply, it asks a ledger to forget the events after the new position.
+// Without, it takes back an earlier request of that kind.
 //
 // Errors: [ErrNoSequenceNumber] for the new position, if reapply is set.
-func Reset(since *groups.Snapshot, wanted tenure.Checkpoint, reapply bool) (tenure.Checkpoint, error) {
-	old := since.Checkpoints[wanted.PartitionID]
+func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) (tenure.Checkpoint, error) {
+	c := r.stored(since)
+	if reapply && !to.HasSequenceNumber() {
+		return c, ErrNoSequenceNumber
+	}
 
 	// A position that does not name a generation of the stream refers to that of the checkpoint that it replaces.
-	if wanted.Position.Generation() == "" {
-		wanted.Position = wanted.Position.WithGeneration(old.Position.Generation())
-	}
+	c.Position = to.WithGeneration(cmp.Or(to.Generation(), c.Position.Generation()))
+	c.EmptyOffset = false
+	c.State.Reset = true
 
-	// If a truncation is followed by a reset before any owner has seen it, its numbers still belong to new events. An
-	// earlier request to reapply is replaced, so that the operator can take it back.
-	pending, _ := ledger.DecodeForget(old.Ledger)
-	if pending.Truncated {
-		wanted.Ledger = old.Ledger
-	}
+	c.State.Ahead = ""
+	c.State.Retries = ""
+	c.State.Skips = 0
+	c.State.Finished = false
 
-	if !reapply {
-		return wanted, nil
-	}
+	c.State.Forget = r.forget(c.State.Forget, func(f *ledger.Forget) {
+		f.Reapply = ledger.Never
+		if reapply {
+			f.Reapply = max(to.SequenceNumber(), -1)
+		}
+	})
 
-	if !wanted.Position.HasSequenceNumber() {
-		return wanted, ErrNoSequenceNumber
-	}
-
-	if after := max(wanted.Position.SequenceNumber(), -1); !pending.Truncated || after < pending.After {
-		wanted.Ledger = ledger.NewForget(after).Encode()
-	}
-
-	return wanted, nil
+	return c, nil
 }
 
-// Retry returns a checkpoint whose failed events are due, and reports whether any of them had a delay.
-func Retry(c tenure.Checkpoint) (_ tenure.Checkpoint, wasDelayed bool) {
-	// This cannot fail, because the record was validated.
-	failed, _ := record.DecodeRetries(c.Retries)
+// Retry ends the delays of the failed events, and reports whether there were any.
+func Retry(since *groups.Snapshot, r Request) (_ tenure.Checkpoint, wasDelayed bool) {
+	c := r.stored(since)
 
+	failed := retriesOf(c)
 	for i := range failed {
 		wasDelayed = wasDelayed || !failed[i].Due.IsZero()
 		failed[i].Due = time.Time{}
 	}
 
-	c.Retries = record.EncodeRetries(failed)
+	c.State.Retries = record.EncodeRetries(failed)
 	return c, wasDelayed
+}
+
+// handledAhead decodes a checkpoint's list. That cannot fail, because the record was validated.
+func handledAhead(c tenure.Checkpoint) []seqset.Range {
+	handled, _, _ := seqset.Decode(c.State.Ahead, record.NullableNumber(c.Position))
+	return handled
+}
+
+// retriesOf decodes a checkpoint's retries, which cannot fail either.
+func retriesOf(c tenure.Checkpoint) []record.Retry {
+	failed, _ := record.DecodeRetries(c.State.Retries)
+	return failed
 }

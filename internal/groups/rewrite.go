@@ -241,7 +241,7 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 		r.target.LastModifiedTime = time.Now()
 
 		// Keep the arrival rate, by which the planner balances.
-		r.target.Arrivals = since.Checkpoints[r.target.PartitionID].Arrivals
+		r.target.State.Arrivals = since.Checkpoints[r.target.PartitionID].State.Arrivals
 		ops = append(ops, clientv3.OpPut(r.checkpointKey, string(record.EncodeCheckpoint(r.target, r.writeID))))
 	}
 
@@ -255,10 +255,10 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 	finished := s.Keys.Control(r.target.Group, string(Finished), r.target.PartitionID)
 	control, wasFinished := since.Controls.Finished[r.target.PartitionID]
 	switch {
-	case r.target.Finished && (!wasFinished || control.Failed):
+	case r.target.State.Finished && (!wasFinished || control.Failed):
 		// A part that had failed counts as done from now on.
 		ops = append(ops, clientv3.OpPut(finished, "{}"))
-	case !r.target.Finished && wasFinished:
+	case !r.target.State.Finished && wasFinished:
 		ops = append(ops, clientv3.OpDelete(finished))
 	}
 

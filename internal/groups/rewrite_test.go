@@ -38,7 +38,7 @@ func newRewriting(t *testing.T, partitions int) *rewriting {
 	}
 	for i := range partitions {
 		c := r.at(i, 100)
-		c.Arrivals = new(int64(5))
+		c.State.Arrivals = new(int64(5))
 		require.NoError(t, r.looking.SetCheckpoint(harness.Context(t), c))
 	}
 	join(t, r.owner, r.group, memberNamed("a", "1"))
@@ -102,7 +102,7 @@ func TestRewriteCheckpoints_RewindsAndDeletes(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, found)
 	require.Zero(t, start.Position.SequenceNumber(), "the next owner starts at the new checkpoint")
-	require.Equal(t, int64(5), *start.Arrivals, "the arrival rate is unchanged")
+	require.Equal(t, int64(5), *start.State.Arrivals, "the arrival rate is unchanged")
 }
 
 // TestRewriteCheckpoints_RejectsOutdatedSnapshot claims a partition and writes a checkpoint after the snapshot.

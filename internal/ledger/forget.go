@@ -1,32 +1,68 @@
 package ledger
 
 import (
-	"crypto/rand"
 	"fmt"
+	"math"
+	"strconv"
+	"strings"
 )
 
-// Forget is an operator's request that a ledger forget events, so that it applies them again. It takes the place of a
-// [Summary] in a checkpoint.
-type Forget struct {
-	After int64  // the last sequence number to keep
-	ID    string // random, so that a ledger can carry out each request only once
+// Never is the number after which a [Forget] forgets nothing.
+const Never = math.MaxInt64
 
-	// Truncated means that the stream has lost the later events. Otherwise the operator wants them applied again.
-	Truncated bool
+// Forget is an operator's request that a ledger forget events, so that it applies them again.
+type Forget struct {
+	// ID is random, so that a ledger can carry out each request only once.
+	ID string
+
+	// Each of these is the last sequence number to keep, or [Never]. The stream has lost the events after Truncated, and
+	// the operator wants those after Reapply applied again. Only the second can be taken back.
+	Truncated, Reapply int64
 }
 
-const forgetFormat = "forget=%d id=%s truncated=%t"
+// After returns the last sequence number to keep, or [Never] if nothing is requested.
+func (f Forget) After() int64 { return min(f.Truncated, f.Reapply) }
 
-// NewForget returns a request to forget the events after a sequence number.
-func NewForget(after int64) Forget { return Forget{After: after, ID: rand.Text()} }
+// Encode returns the request as text, which is empty if nothing is requested.
+func (f Forget) Encode() string {
+	if f.After() == Never {
+		return ""
+	}
 
-// Encode returns the request as text.
-func (f Forget) Encode() string { return fmt.Sprintf(forgetFormat, f.After, f.ID, f.Truncated) }
+	text := "id=" + f.ID
+	if f.Truncated != Never {
+		text += fmt.Sprint(" truncated=", f.Truncated)
+	}
 
-// DecodeForget parses a request. It returns false for any other text, such as a summary.
-func DecodeForget(text string) (f Forget, ok bool) {
-	if _, err := fmt.Sscanf(text, forgetFormat, &f.After, &f.ID, &f.Truncated); err != nil || f.After < -1 {
-		return Forget{}, false
+	if f.Reapply != Never {
+		text += fmt.Sprint(" reapply=", f.Reapply)
+	}
+
+	return text
+}
+
+// DecodeForget parses the result of [Forget.Encode]. For any other text it returns false, and a request for nothing.
+func DecodeForget(text string) (_ Forget, ok bool) {
+	nothing := Forget{Truncated: Never, Reapply: Never}
+	if text == "" {
+		return nothing, true
+	}
+
+	// A number that does not parse is not encoded in the same way again, so the last comparison rejects it.
+	f := nothing
+	for field := range strings.FieldsSeq(text) {
+		switch name, value, _ := strings.Cut(field, "="); name {
+		case "id":
+			f.ID = value
+		case "truncated":
+			f.Truncated, _ = strconv.ParseInt(value, 10, 64)
+		case "reapply":
+			f.Reapply, _ = strconv.ParseInt(value, 10, 64)
+		}
+	}
+
+	if f.ID == "" || f.After() < -1 || f.Encode() != text {
+		return nothing, false
 	}
 
 	return f, true

@@ -32,12 +32,12 @@ type Summary struct {
 	// are informational, taken from the owner's wall clock, and zero if it never happened.
 	Rewound, Missing time.Time
 
-	// Reset means that the checkpoint comes from a reset, and that no owner has checked yet whether it crosses a change of
-	// the stream's generation.
-	Reset bool
+	// Recreated means that the stream has had another generation before. A record without a generation then holds the
+	// events of that one.
+	Recreated bool
 
 	// Former holds the last summaries of the destinations that this one has replaced, newest first, because a restore
-	// may bring one of them back. Only their Record, Generation and Applied are set.
+	// may bring one of them back. Only their Record and Applied are set.
 	Former []Summary
 }
 
@@ -91,8 +91,8 @@ func (s Summary) Encode() string {
 		add("missing", s.Missing.Unix())
 	}
 
-	if s.Reset {
-		add("reset", 1)
+	if s.Recreated {
+		add("recreated", 1)
 	}
 
 	for _, former := range s.Former {
@@ -183,8 +183,19 @@ func decodeOne(text string) (s Summary, ok bool) {
 		s.Missing = time.Unix(n[0], 0)
 	}
 
-	s.Reset = fields["reset"] == "1"
+	s.Recreated = fields["recreated"] == "1"
 	return s, ok
+}
+
+// AfterRecreation returns the summary for a stream that was recreated. It keeps the destinations, but none of the
+// events.
+func (s Summary) AfterRecreation() Summary {
+	next := Summary{Record: s.Record, Name: s.Name, Rewound: s.Rewound, Missing: s.Missing, Recreated: true}
+	for _, former := range s.Former {
+		next.Former = append(next.Former, Summary{Record: former.Record})
+	}
+
+	return next
 }
 
 // MaxFormer is how many replaced destinations a summary remembers.
@@ -200,13 +211,17 @@ func (s Summary) Expect(record, name string) (expected, former []Summary) {
 		return nil, nil
 	}
 
-	all := append([]Summary{{Record: s.Record, Generation: s.Generation, Applied: s.Applied}}, s.Former...)
+	all := append([]Summary{{Record: s.Record, Applied: s.Applied}}, s.Former...)
 	if i := slices.IndexFunc(all, func(other Summary) bool { return other.Record == record }); i >= 0 {
 		return all[:i+1], all[i+1:]
 	}
 
-	// The record is new, so the current one becomes a former one. Those without events are not worth remembering.
-	all = slices.DeleteFunc(all, func(other Summary) bool { return len(other.Applied) == 0 })
+	// The record is new, so the current one becomes a former one. Even one without events needs those of its successors
+	// if it comes back. But a row of empty databases must not push out the one that has the backup.
+	if len(all) > MaxFormer {
+		all = slices.DeleteFunc(all, func(other Summary) bool { return len(other.Applied) == 0 })
+	}
+
 	return nil, all[:min(len(all), MaxFormer)]
 }
 
@@ -270,9 +285,4 @@ func (s Summary) Lost(applied, skipped []seqset.Range) (lost []seqset.Range) {
 	}
 
 	return lost
-}
-
-// CountsHoles reports whether [Summary.Lost] needs the skipped events.
-func (s Summary) CountsHoles() bool {
-	return slices.ContainsFunc(s.Applied, func(segment Segment) bool { return segment.Holes > 0 })
 }

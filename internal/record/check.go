@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/seqset"
 	"github.com/tenure-go/tenure/internal/validate"
 )
@@ -22,23 +23,38 @@ func (k Keys) CheckCheckpoint(p *validate.Problems, c tenure.Checkpoint) {
 	generation := c.Position.Generation()
 	p.Text("Offset", offset)
 	p.Text("Generation", generation)
-	p.Text("Ledger", c.Ledger)
 
-	if _, _, ok := seqset.Decode(c.Ahead, NullableNumber(c.Position)); !ok {
-		p.Add("Ahead", c.Ahead, "a list as in a stored checkpoint, or none")
-	}
+	state := c.State
+	checkState(p, state, c.Position)
 
-	p.Text("Retries", c.Retries)
-	if _, ok := DecodeRetries(c.Retries); !ok {
-		p.Add("Retries", c.Retries, "a list as in a stored checkpoint, or none")
-	}
-
-	if c.Arrivals != nil && *c.Arrivals < 0 {
-		p.Add("Arrivals", strconv.FormatInt(*c.Arrivals, 10), "0 or more, or nil")
-	}
-
-	if mayBeTooLarge(c.Group, c.PartitionID, c.OwnerID, generation, c.Ahead, c.Ledger, c.Retries, offset) {
+	texts := []string{c.PartitionID, c.OwnerID, generation, offset, state.Ahead, state.Retries, state.Ledger, state.Forget}
+	if mayBeTooLarge(c.Group, texts...) {
 		checkSize(p, k.Key(c.Group, KindCheckpoint, c.PartitionID), EncodeCheckpoint(c, ""))
+	}
+}
+
+func checkState(p *validate.Problems, state tenure.CheckpointState, at tenure.Position) {
+	if _, _, ok := seqset.Decode(state.Ahead, NullableNumber(at)); !ok {
+		p.Add("State.Ahead", state.Ahead, "a list as in a stored checkpoint, or none")
+	}
+
+	p.Text("State.Retries", state.Retries)
+	if _, ok := DecodeRetries(state.Retries); !ok {
+		p.Add("State.Retries", state.Retries, "a list as in a stored checkpoint, or none")
+	}
+
+	if state.Skips < 0 {
+		p.Add("State.Skips", strconv.Itoa(state.Skips), "0 or more")
+	}
+
+	p.Text("State.Ledger", state.Ledger)
+	p.Text("State.Forget", state.Forget)
+	if _, ok := ledger.DecodeForget(state.Forget); !ok {
+		p.Add("State.Forget", state.Forget, "a request as in a stored checkpoint, or none")
+	}
+
+	if state.Arrivals != nil && *state.Arrivals < 0 {
+		p.Add("State.Arrivals", strconv.FormatInt(*state.Arrivals, 10), "0 or more, or nil")
 	}
 }
 

@@ -184,6 +184,34 @@ func Subtract(ranges, others []Range) (rest []Range) {
 	return rest
 }
 
+// Last returns the last number in the ranges, or -1 if there is none.
+func Last(ranges []Range) int64 {
+	if len(ranges) == 0 {
+		return -1
+	}
+
+	return ranges[len(ranges)-1].To
+}
+
+// Union returns the numbers that are in either set of ranges. Ranges that adjoin are not merged.
+func Union(ranges, others []Range) []Range {
+	all := append(Subtract(others, ranges), ranges...)
+	slices.SortFunc(all, func(a, b Range) int { return cmp.Compare(a.From, b.From) })
+
+	return all
+}
+
+// UpTo returns the parts of the ranges that are not after last.
+func UpTo(ranges []Range, last int64) (rest []Range) {
+	for _, r := range ranges {
+		if r.From <= last {
+			rest = append(rest, Range{From: r.From, To: min(r.To, last)})
+		}
+	}
+
+	return rest
+}
+
 // Insert marks an event as handled, and returns the resulting position and the handled events after it. isNew is false
 // if the event was already handled.
 func Insert(position int64, ranges []Range, event int64) (at int64, after []Range, isNew bool) {

@@ -56,7 +56,7 @@ func each(t *testing.T, p *program) func(context.Context) error {
 
 func fetch(t *testing.T, p *program) func(context.Context) error {
 	t.Helper()
-	stream := consumer.Poll(group, balancer.Fixed(p.partitions...), time.Millisecond,
+	stream := consumer.Poll(consumer.Source{Group: group, Partitions: balancer.Fixed(p.partitions...)}, time.Millisecond,
 		func(_ context.Context, partition string, _ tenure.Position) (consumer.Page[string], error) {
 			p.work(partition)
 			return consumer.Page[string]{}, nil
@@ -67,7 +67,7 @@ func fetch(t *testing.T, p *program) func(context.Context) error {
 func verify(t *testing.T, p *program) func(context.Context) error {
 	t.Helper()
 	p.options.CheckpointInterval = 10 * time.Millisecond
-	idle := consumer.Poll(group, balancer.Fixed(p.partitions...), time.Hour,
+	idle := consumer.Poll(consumer.Source{Group: group, Partitions: balancer.Fixed(p.partitions...)}, time.Hour,
 		func(context.Context, string, tenure.Position) (consumer.Page[string], error) {
 			return consumer.Page[string]{}, nil
 		})
@@ -137,8 +137,9 @@ func awaitLine(t *testing.T) {
 // backlog is a stream whose partitions never run out of events. The value of an event is its partition.
 type backlog []string
 
-func (backlog) Group() tenure.Group                            { return group }
-func (b backlog) Partitions(context.Context) ([]string, error) { return b, nil }
+func (b backlog) Source() consumer.Source {
+	return consumer.Source{Group: group, Partitions: balancer.Fixed(b...)}
+}
 
 func (backlog) Open(_ context.Context, p *consumer.Partition, at tenure.Position) (consumer.Reader[string], error) {
 	return &reader{partition: p.ID, last: at.SequenceNumber()}, nil
@@ -168,8 +169,7 @@ func (l ledger) Verify(context.Context) error {
 }
 
 func (ledger) Forget(context.Context, string, int64) error           { return nil }
-func (ledger) Resume(context.Context, string) error                  { return nil }
-func (ledger) Records(context.Context) ([]consumer.Record, error)    { return nil, nil }
+func (ledger) Resume(context.Context, string, bool) error            { return nil }
 func (ledger) Apply(context.Context, []consumer.Event[string]) error { return nil }
 func (ledger) Record() consumer.Record                               { return consumer.Record{} }
 func (ledger) Close() error                                          { return nil }

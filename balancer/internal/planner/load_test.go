@@ -24,7 +24,8 @@ func TestReadArrivals_HungHandlerIsNotIdle(t *testing.T) {
 		group, lags := tenure.NewGroup("orders", "billing"), map[string]int64{"0": 0, "1": 4}
 		for id := range lags {
 			require.NoError(t, store.SetCheckpoint(t.Context(), tenure.Checkpoint{
-				Group: group, PartitionID: id, Position: tenure.At(6), Arrivals: new(int64(1000)),
+				Group: group, PartitionID: id, Position: tenure.At(6),
+				State: tenure.CheckpointState{Arrivals: new(int64(1000))},
 			}))
 		}
 		p := newPlanner(Config{

@@ -112,10 +112,10 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	r.mu.Unlock()
 
 	return r.write(r.Last(), call, func(c tenure.Checkpoint) error {
-		c.Finished = r.Finished()
+		c.State.Finished = r.Finished()
 
 		// A part can finish without ever having a position, but the record needs an offset or a sequence number.
-		c.EmptyOffset = c.Finished && c.Position.IsZero()
+		c.EmptyOffset = c.State.Finished && c.Position.IsZero()
 
 		if release {
 			// A member's store returns as soon as ctx is canceled with the term. If it kept waiting, the response could

@@ -16,7 +16,7 @@ import (
 
 type page = consumer.Page[*kgo.Record]
 
-// Open starts reading a partition after a position, which the consumer has checked against [Stream.Bounds].
+// Open starts reading a partition after a position, which the consumer has checked against the bounds.
 func (s *Stream) Open(
 	_ context.Context, p *consumer.Partition, after tenure.Position,
 ) (consumer.Reader[*kgo.Record], error) {

@@ -1,7 +1,7 @@
 // Package kafkastream reads a Kafka topic as a [consumer.Stream]. It is an example to copy, not a supported package.
 //
 // A position's sequence number is Kafka's offset, its offset is the record's leader epoch, and its generation is the
-// topic's ID. The stream is [consumer.Bounded], so the consumer decides where each reader starts.
+// topic's ID. The stream has [consumer.Bounds], so the consumer decides where each reader starts.
 //
 // Leader epochs reveal a truncated log even after it has grown back. But a restore of the whole cluster can reuse the
 // epochs too, if a broker was restarted since the backup. After such a restore, keep the producers stopped until
@@ -45,11 +45,18 @@ func New(topic, group string, options ...kgo.Opt) (*Stream, error) {
 // Close closes the stream's connections.
 func (s *Stream) Close() { s.client.Close() }
 
-// Group names the checkpoints after the topic and the group.
-func (s *Stream) Group() tenure.Group { return tenure.NewGroup(s.topic, s.group) }
+// Source describes the stream. Its checkpoints are named after the topic and the group.
+func (s *Stream) Source() consumer.Source {
+	return consumer.Source{
+		Group:            tenure.NewGroup(s.topic, s.group),
+		Partitions:       s.partitions,
+		Bounds:           s.bounds,
+		ChecksGeneration: true, // Each fetch has the topic's ID.
+	}
+}
 
-// Partitions lists the topic's partitions.
-func (s *Stream) Partitions(ctx context.Context) ([]string, error) {
+// partitions lists the topic's partitions.
+func (s *Stream) partitions(ctx context.Context) ([]string, error) {
 	topic, err := s.describe(ctx)
 	if err != nil {
 		return nil, err
@@ -62,8 +69,8 @@ func (s *Stream) Partitions(ctx context.Context) ([]string, error) {
 	return ids, nil
 }
 
-// Bounds reports what a partition holds, up to its first open transaction.
-func (s *Stream) Bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
+// bounds reports what a partition holds, up to its first open transaction.
+func (s *Stream) bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
 	// The ID comes first. If the topic were recreated between the requests, the other order would start the new topic
 	// at an offset of the old one.
 	topic, err := s.describe(ctx)
@@ -80,6 +87,10 @@ func (s *Stream) Bounds(ctx context.Context, partition string) (consumer.Bounds,
 	if err != nil {
 		return consumer.Bounds{}, err
 	}
+
+	// If the first records of an open transaction are deleted, Kafka 4.4.0 reports a last stable offset that is below the
+	// start of the log. There is nothing to read then until the transaction ends.
+	end = max(end, start)
 
 	// Kafka names the next record to read, and Tenure the last one that was read.
 	return consumer.Bounds{

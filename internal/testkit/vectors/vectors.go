@@ -84,6 +84,9 @@ type Checkpoint struct {
 	Ahead            string    `json:"ahead"`
 	Ledger           string    `json:"ledger"`
 	Retries          string    `json:"retries"`
+	Skips            int       `json:"skips"`
+	Forget           string    `json:"forget"`
+	Reset            bool      `json:"reset"`
 	Arrivals         *int64    `json:"arrivals"`
 }
 

@@ -66,24 +66,14 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 	})
 }
 
-// lineStream adds to a stream of lines what the consumer needs to report its lag and to balance it by load.
-//
-// It is not [consumer.Bounded], because only reading a whole file finds the number of its last line. Instead, each
-// fetch checks the position that it starts from.
-type lineStream struct {
-	consumer.Stream[line]
+// stream returns the lines of the files. It has no bounds, because only reading a whole file finds the number of its
+// last line. Instead, each fetch checks the position that it starts from.
+func (f *Files) stream() consumer.Stream[line] {
+	lag := func(ctx context.Context, name string, after tenure.Position) (int64, error) {
+		return f.Lag(ctx, name, after, nil)
+	}
 
-	files *Files
-}
-
-func (f *Files) stream() lineStream {
-	return lineStream{Stream: consumer.Poll(f.group, f.list, pollInterval, f.fetch), files: f}
-}
-
-func (lineStream) HasDenseNumbers() bool { return true }
-
-func (s lineStream) Lag(ctx context.Context, name string, after tenure.Position) (int64, error) {
-	return s.files.Lag(ctx, name, after, nil)
+	return consumer.Poll(consumer.Source{Group: f.group, Partitions: f.list, Lag: lag, Dense: true}, pollInterval, f.fetch)
 }
 
 // list returns the names of the files that are partitions.

@@ -27,7 +27,9 @@ func TestCondition_StoredFailureIsNoProgress(t *testing.T) {
 	s := failingOn(groups.Failure{OwnerID: "a", Count: 5, SequenceNumber: new(int64(42))})
 
 	for retries, want := range map[string]string{"42,attempts=6": Failing, "57,attempts=1": "", "": ""} {
-		s.Checkpoints = map[string]tenure.Checkpoint{"7": {OwnerID: "b", LastModifiedTime: time.Now(), Retries: retries}}
+		s.Checkpoints = map[string]tenure.Checkpoint{
+			"7": {OwnerID: "b", LastModifiedTime: time.Now(), State: tenure.CheckpointState{Retries: retries}},
+		}
 		require.Equal(t, want, New(s).Partitions[0].Condition.State, retries)
 	}
 }

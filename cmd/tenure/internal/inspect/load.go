@@ -37,10 +37,10 @@ func (v *View) addLoads() {
 		_, paused := s.Controls.Paused[id]
 		_, finished := s.Controls.Finished[id]
 		isActive := !paused && !finished
-		if isActive && c.Arrivals != nil {
-			arrivals[id] = *c.Arrivals
-			byMember[s.Ownerships[id].OwnerID] += *c.Arrivals
-			sum += float64(*c.Arrivals)
+		if isActive && c.State.Arrivals != nil {
+			arrivals[id] = *c.State.Arrivals
+			byMember[s.Ownerships[id].OwnerID] += *c.State.Arrivals
+			sum += float64(*c.State.Arrivals)
 		}
 	}
 

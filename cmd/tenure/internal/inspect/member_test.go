@@ -97,7 +97,9 @@ func TestSuspect_OwnsLastPartsOfJob(t *testing.T) {
 
 	// It has finished the other part.
 	s.Controls.Finished = control("1", "")
-	s.Checkpoints = map[string]tenure.Checkpoint{"1": {PartitionID: "1", OwnerID: "b", Finished: true}}
+	s.Checkpoints = map[string]tenure.Checkpoint{
+		"1": {PartitionID: "1", OwnerID: "b", State: tenure.CheckpointState{Finished: true}},
+	}
 	require.Equal(t, []string{"a"}, suspectsOf(s))
 }
 

@@ -14,7 +14,7 @@ const restoreShown = 24 * time.Hour
 func (v *View) restoreFindings(now time.Time) (all []Finding) {
 	var rewound, missing []string
 	for _, p := range v.Partitions {
-		text := v.Snapshot.Checkpoints[p.ID].Ledger
+		text := v.Snapshot.Checkpoints[p.ID].State.Ledger
 		if text == "" {
 			continue
 		}

@@ -125,8 +125,10 @@ func TestFindings_DatabaseRestore(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	s := &groups.Snapshot{Checkpoints: map[string]tenure.Checkpoint{
-		"0": {Ledger: ledger.Summary{}.Encode()}, "1": {Ledger: ledger.Summary{Rewound: now}.Encode()},
-		"2": {Ledger: ledger.Summary{Missing: now}.Encode()}, "3": {},
+		"0": {State: tenure.CheckpointState{Ledger: ledger.Summary{}.Encode()}},
+		"1": {State: tenure.CheckpointState{Ledger: ledger.Summary{Rewound: now}.Encode()}},
+		"2": {State: tenure.CheckpointState{Ledger: ledger.Summary{Missing: now}.Encode()}},
+		"3": {},
 	}}
 	found := func(at time.Time) string {
 		v := New(s)

@@ -19,7 +19,7 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	switch {
 	case !found && inspect.IsCorrupt(s, id):
 		return 0, fmt.Errorf("the checkpoint of partition %s cannot be read", id)
-	case checkpoint.Finished && isOfHub(checkpoint.Position, ends):
+	case checkpoint.State.Finished && isOfHub(checkpoint.Position, ends):
 		return 0, nil
 	case checkpoint.Position.Generation() == "" && s.Revision > ends.Revision:
 		// A checkpoint that names no hub and is past the end normally belongs to an earlier hub, so that all events count as
@@ -28,7 +28,7 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	}
 
 	// Decode cannot fail, because the record was validated.
-	processed, _, _ := seqset.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position))
+	processed, _, _ := seqset.Decode(checkpoint.State.Ahead, record.NullableNumber(checkpoint.Position))
 	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
 }
 
@@ -92,7 +92,7 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 
 		// Events blocked by a failing event with the same key would not keep another replica busy. The last replica
 		// must keep running, though.
-		_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
+		_, blocked, _ := seqset.Decode(c.State.Ahead, record.NullableNumber(c.Position))
 		lag = max(lag-blocked, min(lag, 1))
 
 		if s.Ownerships[id].OwnerID != "" && lag > 0 {
@@ -132,7 +132,7 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 		// Subtract blocked events, as demandOf does, unless gaps in the sequence numbers make their count meaningless.
 		if !isSparse {
 			c := s.Checkpoints[p.ID]
-			_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
+			_, blocked, _ := seqset.Decode(c.State.Ahead, record.NullableNumber(c.Position))
 			lag = max(lag-blocked, 0)
 		}
 

@@ -86,7 +86,9 @@ func TestMetrics_Load(t *testing.T) {
 			"0": {PartitionID: "0", OwnerID: "a"}, "1": {PartitionID: "1", OwnerID: "b"},
 		},
 		Checkpoints: map[string]tenure.Checkpoint{
-			"0": {PartitionID: "0", Arrivals: new(int64(3000))}, "1": {PartitionID: "1", Arrivals: new(int64(1000))}, "2": {},
+			"0": {PartitionID: "0", State: tenure.CheckpointState{Arrivals: new(int64(3000))}},
+			"1": {PartitionID: "1", State: tenure.CheckpointState{Arrivals: new(int64(1000))}},
+			"2": {},
 		},
 	}
 	all.Update(s, time.Now())

@@ -79,9 +79,9 @@ func TestReplicas_ByLag(t *testing.T) {
 	at := func(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
 	handled := map[string]tenure.Checkpoint{"0": at(120), "1": at(130)}
 	finished, recreated := at(100), at(100_000)
-	finished.Finished = true
+	finished.State.Finished = true
 	ahead, blocked := at(100), at(100) // 1 and 20 events of which are not handled
-	ahead.Ahead, blocked.Ahead = "100,0,1,19", "100,20"
+	ahead.State.Ahead, blocked.State.Ahead = "100,0,1,19", "100,20"
 	recreated.Position = recreated.Position.WithGeneration("an earlier hub's")
 	for name, test := range map[string]struct {
 		lasts       []int64

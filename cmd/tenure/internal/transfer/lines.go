@@ -29,7 +29,10 @@ type line struct {
 	Stream           string    `json:"stream,omitzero"`
 	Finished         bool      `json:"finished,omitzero"`
 	Ahead            string    `json:"ahead,omitzero"`
+	Skips            int       `json:"skips,omitzero"`
 	Ledger           string    `json:"ledger,omitzero"`
+	Forget           string    `json:"forget,omitzero"`
+	Reset            bool      `json:"reset,omitzero"`
 }
 
 // WriteLines writes the checkpoints of a snapshot, in the natural order of their partitions (2 before 10).
@@ -47,9 +50,12 @@ func WriteLines(w io.Writer, s *groups.Snapshot) error {
 			OwnerID:          c.OwnerID,
 			LastModifiedTime: c.LastModifiedTime,
 			Stream:           c.Position.Generation(),
-			Finished:         c.Finished,
-			Ahead:            c.Ahead,
-			Ledger:           c.Ledger,
+			Finished:         c.State.Finished,
+			Ahead:            c.State.Ahead,
+			Skips:            c.State.Skips,
+			Ledger:           c.State.Ledger,
+			Forget:           c.State.Forget,
+			Reset:            c.State.Reset,
 		}
 
 		if err := json.MarshalEncode(encoder, l, json.WithMarshalers(screen.Integers())); err != nil {
@@ -146,9 +152,9 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 		PartitionID: l.Partition,
 		OwnerID:     l.OwnerID,
 		Position:    tenure.Position{}.WithGeneration(l.Stream),
-		Finished:    l.Finished,
-		Ahead:       l.Ahead,
-		Ledger:      l.Ledger,
+		State: tenure.CheckpointState{
+			Finished: l.Finished, Ahead: l.Ahead, Skips: l.Skips, Ledger: l.Ledger, Forget: l.Forget, Reset: l.Reset,
+		},
 	}
 	c = record.WithNullable(c, l.SequenceNumber, l.Offset)
 	c = record.CleanCheckpoint(c)

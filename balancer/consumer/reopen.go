@@ -1,0 +1,85 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+const (
+	// reportedReadFailures is the number of consecutive failures of a stream from which on they are reported.
+	reportedReadFailures = 5
+
+	// steadyAfter is how long an attempt must last for that report to be withdrawn.
+	steadyAfter = time.Minute
+)
+
+// readRetries spaces and reports the attempts to use a stream that fails. It is not safe for concurrent use.
+type readRetries struct {
+	partition *Partition
+	report    func(driver.FailureReport)
+
+	backoff  *retry.Backoff
+	failures int // since the last success
+}
+
+func newReadRetries(p *Partition, report func(driver.FailureReport)) *readRetries {
+	return &readRetries{partition: p, report: report, backoff: retry.NewBackoff(100*time.Millisecond, 10*time.Second)}
+}
+
+// endsRun reports whether an error of the stream is one that another reader cannot fix.
+func endsRun(p *Partition, err error) bool {
+	class, _ := retry.ClassOf(err)
+	isFinal := class == retry.Permanent || errors.Is(err, errPanic) || errors.Is(err, ErrTakenOver)
+
+	return isFinal || pauseReason(p, err) != ""
+}
+
+// await counts a failure, and waits until the next attempt is due. It returns an error if there must be none.
+func (r *readRetries) await(ctx context.Context, err error) error {
+	if ctx.Err() != nil || endsRun(r.partition, err) {
+		return err
+	}
+
+	// A stream that requests a delay is being throttled, which is no failure.
+	_, delay := retry.ClassOf(err)
+	if delay == 0 {
+		r.failures++
+		delay = r.backoff.Next()
+
+		if r.isReported() {
+			r.report(driver.FailureReport{Failures: r.failures, Err: readError(err), OfStream: true})
+		}
+	}
+
+	r.partition.log.Warn("reading failed (will retry)", zap.Duration("retry_in", delay), zap.Error(err))
+	return retry.Sleep(ctx, delay)
+}
+
+func (r *readRetries) isReported() bool { return r.failures >= reportedReadFailures }
+
+// succeeded ends a series of failures.
+func (r *readRetries) succeeded() {
+	if r.isReported() {
+		r.report(driver.FailureReport{})
+	}
+
+	r.failures = 0
+	r.backoff.Reset()
+}
+
+// beginAttempt withdraws the report unless end is called within a minute. After an outage, the reader of an idle
+// partition may not return for hours, and the partition would be shown as failing all that time.
+func (r *readRetries) beginAttempt() (end func()) {
+	if !r.isReported() {
+		return func() {}
+	}
+
+	timer := time.AfterFunc(steadyAfter, func() { r.report(driver.FailureReport{}) })
+	return func() { timer.Stop() }
+}
