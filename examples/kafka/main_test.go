@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -31,6 +32,7 @@ func TestExample(t *testing.T) {
 		"AddedPartitions":       playAddedPartitions,
 		"Compaction":            playCompaction,
 		"AbortedTransactions":   playAbortedTransactions,
+		"ExpiredTransaction":    playExpiredTransaction,
 		"RecreatedWhileRunning": playRecreatedWhileRunning,
 		"RecreatedWhileStopped": playRecreatedWhileStopped,
 		"ResetToOffset":         playResetToOffset,
@@ -193,6 +195,33 @@ func playAbortedTransactions(t *testing.T, broker *kafkatest.Broker) {
 			assert.EqualValues(c, 6*(20+1)-1, partition.Checkpoint.SequenceNumber)
 		}
 	})
+	p.requireExactlyOnce()
+}
+
+// Retention deletes the first records of a transaction that is still open. Its last stable offset is then below the
+// start of the log.
+func playExpiredTransaction(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 1)
+	writer := p.client(kgo.TransactionalID(p.topic), kgo.TransactionTimeout(5*time.Minute))
+	records := p.records(10)
+	require.NoError(t, writer.BeginTransaction())
+	p.send(writer, records)
+
+	var firstKept kadm.Offsets
+	firstKept.AddOffset(p.topic, 0, 4, -1)
+	deleted, err := p.admin().DeleteRecords(t.Context(), firstKept)
+	require.NoError(t, err)
+	require.NoError(t, deleted.Error())
+
+	// The partition starts at the first record that is left, and waits for the transaction.
+	p.start("a")
+	p.awaitPartitions(func(c *assert.CollectT, all []partition) {
+		assert.EqualValues(c, 3, all[0].Checkpoint.SequenceNumber)
+		assert.Empty(c, all[0].Condition.Error)
+	})
+
+	require.NoError(t, writer.EndTransaction(t.Context(), kgo.TryCommit))
+	p.expect(records[4:])
 	p.requireExactlyOnce()
 }
 
