@@ -64,6 +64,20 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-partition-falls-behind
           summary: "The lag of partition {{ $labels.partition }} of {{ $labels.group }} is growing"
           description: More events arrive than its owner can handle.
+      - alert: TenureEventsMissed
+        # A new process finds expired events before its first scrape, so its counter never increases.
+        expr: >-
+          sum by (namespace, group, reason) (
+          tenure_events_missed_total unless tenure_events_missed_total offset 30m
+          or increase(tenure_events_missed_total[30m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#missed-events
+          summary: "Events of {{ $labels.group }} were never handled: {{ $labels.reason }}"
+          description: >-
+            expired: the stream dropped them first, and the members' logs have their numbers. skipped: they kept failing,
+            and tenure event list shows them.
       - alert: TenureHandlersFail
         expr: sum by (group, instance, reason) (increase(tenure_handler_failures_total[10m])) > 3
         labels:

@@ -17,6 +17,10 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'tenure_member_ready{group="sick",instance="a"}', values: "0x60" }
+      - { series: 'tenure_events_missed_total{group="sick",instance="a",reason="expired"}', values: "_x40 9x20" } # before its first scrape
+      - { series: 'tenure_events_missed_total{group="sick",instance="b",reason="skipped"}', values: "0x40 1x20" }
+      - { series: 'tenure_events_missed_total{group="well",instance="a",reason="skipped"}', values: "0 1x60" } # long ago
+      - { series: 'tenure_events_missed_total{group="well",instance="b",reason="expired"}', values: "_x40 0x20" }
       - { series: 'tenure_member_ready{group="well",instance="a"}', values: "0 1x60" } # it starts
       - { series: 'tenure_member_health{group="sick",instance="a"}', values: "0x35 1 2 1 1 2 1 1 2 1x20" }
       - { series: 'tenure_member_health{group="well",instance="a"}', values: "0x43 1 1 0x15" } # one check fails
@@ -120,6 +124,7 @@ tests:
           - { labels: '{alertname="TenureRenewalsFail",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureCheckpointStandsStill",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureLagGrows",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureEventsMissed",group="sick"}', value: 2 } # one for each reason
           - { labels: '{alertname="TenureHandlersFail",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureHandlersOverdue",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureCheckpointsRejected",group="sick"}', value: 1 }
