@@ -76,11 +76,9 @@ func exactlyOnce() []Defect {
 		{"Blocked reads keep a takeover from getting a connection", in("record.go",
 			`db.read(ctx, query, &is)`, `db.driver.row(ctx, query, &is)`,
 		), Finder{recorder, "TestTakeOver_IsNotStarvedByBlockedReads"}},
-		{"After a reset, a ledger does not find its record", in("record.go",
-			`and partition = $3
-`, `and partition = $3 and generation = $4
-`,
-		), Finder{recorder, "TestResume_RestoreAfterResetIsNoticed"}},
+		{"A ledger without a generation starts a second record", in("record.go",
+			`(select generation from newest), `, ``,
+		), Finder{recorder, "TestResume_FormerOwnerStartsNoSecondRecord"}},
 		{"A row of the record is added to an epoch that is being replaced", in("record.go",
 			` for share returning id`, ` returning id`,
 		), Finder{recorder, "TestRecord_ReplacedEpochAddsNoRows"}},
@@ -97,7 +95,7 @@ func exactlyOnce() []Defect {
 			`concat(pg_relation_filepath(tableoid)) = %L'`, `%L is not null'`,
 		), Finder{recorder, "TestRestore_EndsEpoch"}},
 		{"A new epoch forgets the events that the record has lost", in("events.go",
-			`case key == l.key && len(lost) > 0:`, `case false && len(lost) > 0:`,
+			`case len(lost) > 0:`, `case false && len(lost) > 0:`,
 		), Finder{recorder, "TestRestore_ConsumerReappliesLostEvents"}},
 		{"After a restore, a part continues from the cursor that it remembers", in("steps.go",
 			` and steps = $3 and`, ` and steps <= $3 and`,
