@@ -204,8 +204,9 @@ func (s *hubTest) ownersInEtcd() func() map[string]string {
 	}
 }
 
-// awaitOwners is awaitShares for groups with Processors. A Processor keeps reading a partition that it has lost until it
-// writes a checkpoint. Until then, the last event can be either reader's, so the readers must also be the owners in etcd.
+// awaitOwners is awaitShares for groups with Processors. A Processor keeps reading a partition that it has lost until
+// it writes a checkpoint. Until then, the last event can be either reader's, so the readers must also be the owners in
+// etcd.
 func (s *hubTest) awaitOwners(shares map[string]int) {
 	s.t.Helper()
 	owners := s.ownersInEtcd()

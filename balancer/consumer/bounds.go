@@ -34,7 +34,8 @@ type Bounds struct {
 	Earliest, Latest tenure.Position
 
 	// NeverTruncated states that the service never reuses a sequence number within a generation, as Event Hubs does not.
-	// A checkpoint after Latest then pauses nothing. If it has no generation, it must belong to an earlier one.
+	// A checkpoint after Latest then pauses nothing. If it has no generation, it must belong to an earlier one. Set
+	// Generation too, or a ledger takes the events of a recreated partition for those that it has applied.
 	NeverTruncated bool
 }
 

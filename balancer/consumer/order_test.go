@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"regexp"
 	"strconv"
 	"testing"
 	"time"
@@ -86,5 +87,41 @@ func TestOrder_IsCheckedAcrossReaders(t *testing.T) {
 
 		require.Contains(t, w.awaitPause(), "sequence number 0 after 4")
 		require.Equal(t, upTo(5), w.handled())
+	})
+}
+
+// resetAsAdvised runs the reset that a pause's reason or a log line proposes.
+func (w *world) resetAsAdvised(advice string) {
+	w.t.Helper()
+	match := regexp.MustCompile(`--to sequence:(-?\d+)`).FindStringSubmatch(advice)
+	require.NotNil(w.t, match, advice)
+
+	number, err := strconv.ParseInt(match[1], 10, 64)
+	require.NoError(w.t, err)
+	w.reset(tenure.At(number))
+}
+
+func TestOrder_AdviceOfPauseSkipsNoBufferedEvent(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The reader is ahead of the handler when event 18 arrives late.
+		first := w.start(stream{open: func(ctx context.Context, id string, at tenure.Position) (reader, error) {
+			read, err := pages(numbered(upTo(20, 18)...), numbered(18)).open(ctx, id, at)
+			return func(ctx context.Context, limit int) (page, error) {
+				pass(3 * time.Second)
+				return read(ctx, limit)
+			}, err
+		}}, w.each(takes(time.Second)), options{})
+
+		reason := w.awaitPause()
+		require.NoError(t, first.stop())
+
+		// The operator does what the reason says. By now the stream returns its events in order.
+		w.resetAsAdvised(reason)
+		w.resume()
+		w.start(backlog(20), w.each(nil), options{})
+		pass(time.Minute)
+
+		// Calls that ended after the pause was written are repeated.
+		require.Subset(t, w.handled(), upTo(20), reason)
 	})
 }

@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/balancer/internal/order"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/retry"
@@ -30,10 +29,10 @@ func pauseReason(p *Partition, err error) string {
 			truncated.Last, command("truncate"))
 	}
 
-	if broken, ok := errors.AsType[*order.Error](err); ok {
+	if broken, ok := errors.AsType[*disorderError](err); ok {
 		return fmt.Sprintf("%v. If the stream repeats events or returns them late, fix it. To handle a late one, run: "+
-			"%s --to sequence:%d, with --reapply for an exactly-once handler, which applies the later ones again",
-			broken, command("reset"), max(broken.Next-1, -1))
+			"%s --to sequence:%d, with --reapply if an exactly-once handler has applied later ones, which repeats those",
+			broken, command("reset"), broken.resetTo)
 	}
 
 	if stale, ok := errors.AsType[*staleResetError](err); ok {
@@ -44,7 +43,7 @@ func pauseReason(p *Partition, err error) string {
 
 		return fmt.Sprintf("the checkpoint was reset in another generation of the stream. If the position is meant for "+
 			"this one, as after a move to a mirror, run: %s --to %s --generation '%s'. If all its events are new, run: "+
-			"%[1]s --to earliest", command("reset"), to, stale.generation)
+			"%[1]s --to earliest. Repeat --reapply if the reset had it", command("reset"), to, stale.generation)
 	}
 
 	return ""

@@ -15,7 +15,7 @@ const (
 	// reportedReadFailures is the number of consecutive failures of a stream from which on they are reported.
 	reportedReadFailures = 5
 
-	// steadyAfter is how long an attempt must last for that report to be withdrawn.
+	// steadyAfter is how long an attempt must last to end a series of failures.
 	steadyAfter = time.Minute
 )
 
@@ -25,7 +25,8 @@ type readRetries struct {
 	report    func(driver.FailureReport)
 
 	backoff  *retry.Backoff
-	failures int // since the last success
+	failures int       // since the last success
+	began    time.Time // of the latest reader's attempt, or zero
 }
 
 func newReadRetries(p *Partition, report func(driver.FailureReport)) *readRetries {
@@ -44,6 +45,12 @@ func endsRun(p *Partition, err error) bool {
 func (r *readRetries) await(ctx context.Context, err error) error {
 	if ctx.Err() != nil || endsRun(r.partition, err) {
 		return err
+	}
+
+	// A proxy may close the connection of an idle partition every few minutes. Five of those are no outage.
+	wasSteady := !r.began.IsZero() && time.Since(r.began) > steadyAfter
+	if wasSteady && !errors.Is(err, errBlocked) {
+		r.succeeded()
 	}
 
 	// A stream that requests a delay is being throttled, which is no failure.
@@ -76,6 +83,7 @@ func (r *readRetries) succeeded() {
 // beginAttempt withdraws the report unless end is called within a minute. After an outage, the reader of an idle
 // partition may not return for hours, and the partition would be shown as failing all that time.
 func (r *readRetries) beginAttempt() (end func()) {
+	r.began = time.Now()
 	if !r.isReported() {
 		return func() {}
 	}

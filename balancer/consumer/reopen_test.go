@@ -231,3 +231,71 @@ func TestReopen_LongPollIntervalIsNotBlocked(t *testing.T) {
 		require.Empty(t, w.logged("reading failed"))
 	})
 }
+
+// everFails reports whether partition 0 is shown as failing at any time within a period, and its error.
+func (w *world) everFails(within time.Duration) (text string, fails bool) {
+	records := w.operator()
+	for began := time.Now(); time.Since(began) < within; pass(20 * time.Second) {
+		if failure := w.failure(records); failure.Count > 0 {
+			return failure.Error, true
+		}
+	}
+
+	return "", false
+}
+
+// likeHub gives a stream the bounds of a topic, and the capabilities of an event hub.
+func likeHub(s consumer.Stream[int64], log *topic) stating {
+	log.neverTruncated = true
+
+	return stating{s, func(source *consumer.Source) {
+		source.Bounds = log.bounds
+		source.AcceptsOffsets = true
+		source.ChecksGeneration = true
+	}}
+}
+
+// The network drops all packets. The reader waits without an error, and each request for the bounds times out.
+func TestReopen_SilentOutageIsReported(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		log := newTopic("a", 0, 9)
+		w.start(likeHub(backlog(10), log), w.each(nil), options{})
+		w.awaitHandled(10)
+
+		log.set("a", 0, 99)
+		log.isDown.Store(true)
+
+		_, fails := w.everFails(time.Hour)
+		require.True(t, fails, "the bounds have failed for an hour, and 90 events wait")
+	})
+}
+
+// The events after the checkpoint have all expired, and no new one arrives. The reader is right to wait.
+func TestReopen_ReaderOfExpiredPartitionIsNotBlocked(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: at("a", 49).WithOffset("4900")})
+		w.start(likeHub(pages(), newTopic("a", 100, 99)), w.each(nil), options{})
+
+		text, fails := w.everFails(2 * time.Hour)
+		require.False(t, fails, text)
+	})
+}
+
+// A proxy closes the connection of an idle partition every 10 minutes. Each reader has worked until then.
+func TestReopen_RareDisconnectsAreNoOutage(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.start(stream{open: func(context.Context, string, tenure.Position) (reader, error) {
+			return func(ctx context.Context, _ int) (page, error) {
+				select {
+				case <-time.After(10 * time.Minute):
+				case <-ctx.Done():
+				}
+
+				return page{}, errBroken
+			}, nil
+		}}, w.each(nil), options{})
+
+		text, fails := w.everFails(2 * time.Hour)
+		require.False(t, fails, text)
+	})
+}

@@ -109,3 +109,18 @@ func TestSkips_AreCountedAcrossMovesUntilReset(t *testing.T) {
 		require.Zero(t, w.checkpoint().Skips)
 	})
 }
+
+// The stream has no bounds, and reports what it has dropped in its pages. The group had handled all of that.
+func TestReset_WithoutBoundsCountsNothingAsExpired(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.rewrite(909)
+		w.reset(tenure.Earliest())
+
+		retained := numbered(between(900, 909)...)
+		retained.Expired = 900
+
+		p := w.start(pages(retained), w.each(nil), options{})
+		w.awaitHandled(10)
+		require.Zero(t, p.expired(t))
+	})
+}

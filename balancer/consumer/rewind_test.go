@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"sync"
 	"testing"
@@ -135,7 +136,7 @@ func TestRewind_KeepsSkipsAndResets(t *testing.T) {
 		// If the stream was restored too, event 15 and those of the reset are new ones.
 		fields := w.logged(rewinding)[0].ContextMap()
 		require.EqualValues(t, 1+4980, fields["passed"])
-		require.Contains(t, fields["remedy"], "--to sequence:9")
+		require.Contains(t, fields["remedy"], "--to sequence:4")
 	})
 }
 
@@ -377,5 +378,30 @@ func TestLedger_AppliedEventsDoNotExpire(t *testing.T) {
 		second := w.start(s, db.handler(), options{})
 		w.awaitHandled(22)
 		require.Equal(t, 3, second.expired(t))
+	})
+}
+
+func TestRewind_AdviceSkipsNoLostEvent(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// At the time of the backup, event 3 fails, and other keys have passed it.
+		db := newDatabase(w)
+		db.reject(3)
+		db.consume(backlog(10, keys(10)), options{Concurrency: 4})
+		restore := db.backup()
+
+		// It succeeds later, and a reset passes the events 10 to 14.
+		db.reject()
+		db.consume(backlog(10), options{})
+		w.reset(tenure.At(14))
+
+		// After the restore it fails as before, and the operator does what the warning says.
+		restore()
+		db.reject(3)
+		db.consume(backlog(15), options{})
+		w.resetAsAdvised(fmt.Sprint(w.logged(rewinding)[0].ContextMap()["remedy"]))
+
+		db.reject()
+		db.consume(backlog(15), options{})
+		require.Equal(t, upTo(15), db.effects())
 	})
 }

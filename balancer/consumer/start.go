@@ -24,6 +24,7 @@ type origin struct {
 
 	bounds      Bounds // from which it was chosen; zero if the stream has none
 	isRecreated bool   // the checkpoint was of an earlier generation
+	isReset     bool   // an operator has chosen it
 }
 
 // chooseOrigin returns where a run starts, given its checkpoint. It waits for the broker until the partition drains.
@@ -36,7 +37,7 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 			"tenure checkpoint reset '%s' '%s' --to sequence:N --force", stored.Position, source.Group, o.partition.ID)
 	}
 
-	from := origin{progress: stored}
+	from := origin{progress: stored, isReset: stored.State.Reset}
 	from.progress.State.Reset = false
 	if source.Bounds == nil {
 		return from, nil
@@ -54,7 +55,7 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 	switch {
 	case stored.IsZero():
 		at = o.startWithoutCheckpoint(bounds)
-	case stored.State.Reset:
+	case from.isReset:
 		at, err = o.startAfterReset(stored.Position, bounds)
 	case from.isRecreated:
 		at = o.startAfterRecreation(stored.Position, bounds)
@@ -82,6 +83,7 @@ func (o *ownership[T]) awaitBounds() (Bounds, error) {
 				return err
 			})
 			if err == nil {
+				retries.succeeded()
 				return nil
 			}
 

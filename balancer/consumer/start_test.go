@@ -697,3 +697,33 @@ func TestStart_DoesNotDelayDrainIfBoundsHang(t *testing.T) {
 		require.Less(t, took, time.Second)
 	})
 }
+
+// Event Hubs rejects the offset after a geo-replication. These are the pages of its reader, which starts over.
+func TestStart_GoingBackCountsNothingAsExpired(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: at("a", 904).WithOffset("90400")})
+
+		retained := numbered(between(900, 909)...)
+		retained.Expired = 900
+		s := likeHub(pages(page{End: tenure.Earliest().WithOffset("-1")}, retained), newTopic("a", 900, 909))
+
+		p := w.start(s, w.each(nil), options{})
+		w.awaitHandled(10)
+		require.Zero(t, p.expired(t))
+	})
+}
+
+// The handler is slower than the retention. The bounds, which are fetched after each page, show the loss.
+func TestBounds_ShowEventsThatExpireAheadOfReader(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 9)
+		dense := stating{s, func(source *consumer.Source) { source.Dense = true }}
+		p := w.start(dense, w.each(takes(time.Minute)), options{ReadAhead: 5})
+		w.awaitHandled(1)
+
+		s.set("a", 100, 109)
+		w.awaitHandled(20)
+
+		require.Equal(t, 90, p.expired(t))
+	})
+}

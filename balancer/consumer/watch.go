@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,8 +83,8 @@ func (f *filler[T]) locate(ctx context.Context) error {
 	return f.add(nil, bounds.Earliest.WithGeneration(f.generation))
 }
 
-// checkPage checks the bounds after a page has arrived, and before it is used.
-func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
+// checkPage checks the bounds after a page has arrived, and before it is used. It may raise the page's Expired.
+func (f *filler[T]) checkPage(ctx context.Context, page *Page[T]) error {
 	end := page.end()
 	isIdle := len(page.Events) == 0 && (end.IsZero() || end.WithGeneration(f.generation) == f.after)
 
@@ -97,11 +98,21 @@ func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
 
 		return errReopen
 
-	case f.verifiesGeneration:
-		// If the partition was recreated and has grown past our position since the last read, these events are the new
-		// generation's. Stamped with the old one, they would be applied again when the partition restarts.
-		_, _, err := f.checkBounds(ctx)
+	case f.source.Bounds == nil, f.source.ChecksGeneration:
+		return nil
+	}
+
+	// If the partition was recreated and has grown past our position since the last read, these events are the new
+	// generation's. Stamped with the old one, they would be applied again when the partition restarts.
+	bounds, after, err := f.checkBounds(ctx)
+	if err != nil {
 		return err
+	}
+
+	// Retention has overtaken a slow reader. In a stream that is not dense, the missing numbers may never have been used.
+	if f.source.Dense && after.HasSequenceNumber() && len(page.Events) > 0 {
+		lastExpired := min(bounds.Earliest.SequenceNumber(), page.Events[0].Position.SequenceNumber()-1)
+		page.Expired = max(page.Expired, lastExpired-after.SequenceNumber())
 	}
 
 	return nil
@@ -135,7 +146,7 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 		previous = call
 
 		// An event hub needs no request while its events flow: its reader notices all that can happen to it.
-		if f.neverTruncated && !f.verifiesGeneration && !isWaiting {
+		if f.neverTruncated && f.source.ChecksGeneration && !isWaiting {
 			continue
 		}
 
@@ -146,23 +157,23 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 			return err
 		})
 
-		// The time counts from when the call is first seen to be behind. If it counted from the start of the call, the
-		// first event after a quiet hour would look overdue.
-		isBehind := after.HasSequenceNumber() && after.SequenceNumber() < bounds.Latest.SequenceNumber()
+		// If the bounds fail too, the network may be dropping all packets. Only the attempt to replace the reader reports
+		// that.
+		last := max(after.SequenceNumber(), bounds.Earliest.SequenceNumber())
+		isBehind := after.HasSequenceNumber() && last < bounds.Latest.SequenceNumber()
+		evidence := cmp.Or(err, fmt.Errorf("the partition ends at %d", bounds.Latest.SequenceNumber()))
 
 		switch {
 		case endsRun(f.partition, err):
 			return err
-		case err != nil:
-			// The reader reports an outage itself.
-		case call == nil || !isBehind:
+		case call == nil || (err == nil && !isBehind):
 			behind = nil
 		case call != behind:
+			// If the time counted from the start of the call, the first event after a quiet hour would look overdue.
 			behind = call
 			behindSince = time.Now()
 		case time.Since(behindSince) >= call.limit:
-			call.cancel(fmt.Errorf("%w: it has returned nothing after %d for %v, but the partition ends at %d",
-				errBlocked, after.SequenceNumber(), call.limit, bounds.Latest.SequenceNumber()))
+			call.cancel(fmt.Errorf("%w after %v for %v: %w", errBlocked, after, call.limit, evidence))
 		}
 	}
 

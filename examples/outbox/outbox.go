@@ -39,13 +39,7 @@ func (o *outbox) fetch(ctx context.Context, partition string, after tenure.Posit
 		order by number limit 500`, partition, after.SequenceNumber())
 
 	events, err := pgx.CollectRows(rows, scanEvent)
-	if err != nil || len(events) == 0 {
-		return consumer.Page[string]{}, err
-	}
-
-	// The numbers have no gaps, so any that are missing were deleted before they were read.
-	expired := events[0].Position.SequenceNumber() - after.SequenceNumber() - 1
-	return consumer.Page[string]{Events: events, Expired: expired}, nil
+	return consumer.Page[string]{Events: events}, err
 }
 
 func scanEvent(row pgx.CollectableRow) (consumer.Event[string], error) {

@@ -118,21 +118,6 @@ func TestSerialIDs_LoseLateCommit(t *testing.T) {
 	require.ErrorContains(t, err, "event write 2 was visible before event write 1")
 }
 
-func TestFetch_ReportsRowsThatExpireWhileItReads(t *testing.T) {
-	t.Parallel()
-	_, pool := newDatabase(t)
-	execute(t, pool, `select publish(0, n::text) from generate_series(0, 9) n`)
-	stream := &outbox{pool: pool}
-	bounds, err := stream.bounds(t.Context(), "0")
-	require.NoError(t, err)
-
-	execute(t, pool, `delete from outbox where number < 7`)
-	page, err := stream.fetch(t.Context(), "0", tenure.At(2).WithGeneration(bounds.Generation))
-	require.NoError(t, err)
-	require.Len(t, page.Events, 3)
-	require.EqualValues(t, 4, page.Expired)
-}
-
 // write publishes from four connections until stop is called. Each commit is late, and every fifth transaction is
 // rolled back. Errors are ignored, because the table itself tells which rows were committed.
 func write(t *testing.T, pool *pgxpool.Pool) (stop func()) {

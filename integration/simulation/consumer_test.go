@@ -634,18 +634,19 @@ func (l *eventLog) wasReset(c tenure.Checkpoint) {
 	for _, e := range l.events {
 		isKept := e.number <= request.After()
 		isApplied := l.database.has(e)
+		staysApplied := isApplied && isKept
 		isLost := !isApplied && isKept && l.summarizes(c, e)
 
 		switch {
 		case e.fate == fateGone || e.fate == fateUnsure:
-		case e.number <= last && !isLost && !(isApplied && isKept):
+		case e.number <= last && !isLost && !staysApplied:
 			e.fate = fatePassed
 		default:
 			e.fate = fateOwed
 		}
 
 		e.history = history{wasLost: isLost}
-		if isApplied && isKept {
+		if staysApplied {
 			e.state = stateHandled
 		}
 	}
