@@ -27,10 +27,10 @@ type Bounds struct {
 	// exactlyonce applies all events again.
 	Generation string
 
-	// Earliest is the position before the first event that the partition still has, such as [tenure.Earliest] if it has
-	// dropped none. Latest is the last position that it has ever used, even for a record that the stream does not
-	// deliver: no page may end after it. They have the same sequence number if the partition is empty. Both need a
-	// sequence number, and may have an offset.
+	// Earliest is the position before the first event that the partition still has, or [tenure.Earliest] if it has
+	// dropped none: after a recreation, all numbers from 0 to Earliest count as expired. Latest is the last position that
+	// it has ever used, even for a record that the stream does not deliver: no page may end after it. They have the same
+	// sequence number if the partition is empty. Both need a sequence number, and may have an offset.
 	Earliest, Latest tenure.Position
 
 	// NeverTruncated states that the service never reuses a sequence number within a generation, as Event Hubs does not.

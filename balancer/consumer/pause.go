@@ -30,8 +30,9 @@ func pauseReason(p *Partition, err error) string {
 	}
 
 	if broken, ok := errors.AsType[*disorderError](err); ok {
-		return fmt.Sprintf("%v. If the stream repeats events or returns them late, fix it. To handle a late one, run: "+
-			"%s --to sequence:%d, with --reapply if an exactly-once handler has applied later ones, which repeats those",
+		return fmt.Sprintf("%v. Nothing of that page was handled. Fix the stream, and resume. If the event is late, not "+
+			"repeated, and the checkpoint has passed it, first run: %s --to sequence:%d. An exactly-once handler then "+
+			"needs --reapply, which repeats the later events",
 			broken, command("reset"), broken.resetTo)
 	}
 

@@ -341,7 +341,12 @@ func (f *rewriteFlags) completeResets(since *groups.Snapshot, wanted []tenure.Ch
 		reapply := f.reapply && !f.isUnread(c.PartitionID)
 
 		wanted[i], err = edit.Reset(since, edit.NewRequest(c.PartitionID, operator()), to, reapply)
-		if err != nil {
+		switch {
+		case errors.Is(err, edit.ErrNeedsReapply):
+			return problem.Misuse("partition "+c.PartitionID+" has an exactly-once record without a generation, whose "+
+				"numbers may mean other events in generation "+to.Generation(),
+				"For a move to a mirror, add --reapply. If the stream has only gained a generation, omit --generation.")
+		case err != nil:
 			return problem.Misuse("--reapply needs a position with a sequence number, but --to is "+f.to,
 				"Use --to sequence:N or --to earliest.")
 		}

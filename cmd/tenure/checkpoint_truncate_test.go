@@ -85,6 +85,17 @@ func TestCheckpointReset_NamesGeneration(t *testing.T) {
 		reset("--to sequence:799 --generation new"))
 }
 
+// The record would be renamed, and its numbers up to 999 would hide the mirror's new events.
+func TestCheckpointReset_FirstGenerationOfLedgerNeedsReapply(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put("/tenure/v1/local/shop/orders/checkpoint/0", `{"sequence_number":999,"ledger":"record=shop"}`)
+	const reset = "checkpoint reset shop/orders 0 --to sequence:799 --generation new"
+
+	s.command(strings.Fields(reset)...).require(t, exitUsage, "add --reapply")
+	s.command(strings.Fields(reset+" --reapply")...).require(t, exitOK)
+}
+
 func TestCheckpointTruncate_RejectsBadInput(t *testing.T) {
 	t.Parallel()
 	s := see(t)

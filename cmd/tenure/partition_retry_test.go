@@ -31,7 +31,7 @@ func TestPartitionRetry_EndsOnlyDelaysOfEvents(t *testing.T) {
 	result := s.command("partition", "retry", "shop/orders", "0")
 	result.require(t, exitOK)
 	require.Equal(t, "partition 0 is retried when a member starts\n", result.stdout)
-	require.Contains(t, s.storedCheckpoint("0"), `"ahead":"41,0,2,5","ledger":"v7","retries":"42,attempts=2"`)
+	require.Contains(t, s.storedCheckpoint("0"), `"ahead":"41,0,2,5","retries":"42,attempts=2","ledger":"v7"`)
 
 	// Nothing is left to retry.
 	s.command("partition", "retry", "shop/orders", "0").require(t, exitFailure, "are not delayed: 0")

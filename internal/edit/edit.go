@@ -25,6 +25,10 @@ import (
 // ErrNoSequenceNumber means that an edit needs a position with a sequence number, and has none.
 var ErrNoSequenceNumber = errors.New("the position has no sequence number")
 
+// ErrNeedsReapply means that a reset names a generation, although the ledger's record has none. The next owner would
+// take the record for that generation's, and omit its events if they have the numbers of applied ones.
+var ErrNeedsReapply = errors.New("the exactly-once record has no generation")
+
 // Request identifies one edit of one partition.
 type Request struct {
 	Partition string
@@ -135,11 +139,16 @@ func Truncate(since *groups.Snapshot, r Request, last int64) (tenure.Checkpoint,
 // whether the partition is finished. With reapply, it asks a ledger to forget the events after the new position.
 // Without, it takes back an earlier request of that kind.
 //
-// Errors: [ErrNoSequenceNumber] for the new position, if reapply is set.
+// Errors: [ErrNoSequenceNumber] for the new position, if reapply is set; [ErrNeedsReapply].
 func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) (tenure.Checkpoint, error) {
 	c := r.stored(since)
 	if reapply && !to.HasSequenceNumber() {
 		return c, ErrNoSequenceNumber
+	}
+
+	namesFirstGeneration := to.Generation() != "" && c.Position.Generation() == ""
+	if namesFirstGeneration && c.State.Ledger != "" && !reapply {
+		return c, ErrNeedsReapply
 	}
 
 	// A position that does not name a generation of the stream refers to that of the checkpoint that it replaces.

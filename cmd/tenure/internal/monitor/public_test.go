@@ -23,7 +23,8 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"Ownership.Address",
 		// No page needs these.
 		"Failure.Replaces", "MemberRecord.Lock", "MemberRecord.Replaced", "MemberRecord.Process",
-		"PlannerRecord.Lock", "Checkpoint.Ledger",
+		"PlannerRecord.Lock", "CheckpointState.Ledger", "CheckpointState.Forget", "CheckpointState.Reset",
+		"CheckpointState.Skips",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
 		"Assignment.HasNonMembers", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
 		"Snapshot.GraceCommands", "Controls.Attempted",
