@@ -27,6 +27,7 @@ func TestGroup_SurvivesEnablingAuthentication(t *testing.T) {
 	})
 	c := newRecordedGroup(t, client, etcd.Endpoints(), "local/events/auth", 16, func(config *member.Config) {
 		config.User = root
+		config.TTL = 10 * time.Second // On a busy machine, a shorter lease may expire without a fault.
 	})
 	c.start("a", "b", "c")
 	c.awaitShared("a", "b", "c")

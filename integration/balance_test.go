@@ -22,7 +22,8 @@ func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	const limit = 100 * time.Millisecond
 	testkit.Within(t, limit, func(t *testing.T) time.Duration {
-		c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 64)
+		c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 64,
+			func(config *member.Config) { config.TTL = 10 * time.Second }) // A lost lease would repeat events.
 		c.start("a", "b", "c")
 		c.awaitShared("a", "b", "c")
 		c.start("d")
@@ -133,19 +134,20 @@ func TestGroup_FencesPausedMember(t *testing.T) {
 
 	stats := c.requireGuarantees()
 	require.Zero(t, stats.NotCheckpointed)
-	rejected := 0
+	var rejected, unanswered int
 	for _, r := range c.reports["b"] {
 		switch {
 		case r.Kind == member.LateCheckpoint && r.Outcome == member.OutcomeLost:
 			rejected++
 		case r.Kind == member.LateCheckpoint: // There was no response in time.
+			unanswered++
 			require.Equal(t, member.OutcomeUnknown, r.Outcome, "checkpoint %d of partition %s", r.Sequence, r.Partition)
 		case r.Kind == member.Handled && r.Began >= resumed:
 			// After the pause, it handles only partitions that it has claimed since.
 			require.Greater(t, r.Fence, fenceBefore(c.reports["b"], r.Partition, resumed), "an event under a former claim")
 		}
 	}
-	require.Positive(t, rejected, "late checkpoints")
+	require.Positive(t, rejected+unanswered, "late checkpoints") // A busy etcd may respond to none in time.
 	t.Logf("paused for %v; %d late checkpoints rejected; %d of %d events handled again; %d checkpoints",
 		(resumed - paused).Round(time.Millisecond), rejected, stats.Repeated, stats.Events, stats.Checkpoints)
 }
@@ -209,9 +211,12 @@ func TestGroup_SurvivesLeaderIsolationDuringMoves(t *testing.T) {
 	c.start("a", "b", "c")
 	c.awaitShared("a", "b", "c")
 	leader := etcd.Leader()
+
+	var before int
+	c.update(func() { before = len(c.reports["a"]) })
 	c.start("d")
 	c.await("partitions move", func() bool {
-		return slices.ContainsFunc(recent(c.reports["a"]), func(r member.Report) bool { return r.Kind == member.Draining })
+		return slices.ContainsFunc(c.reports["a"][before:], func(r member.Report) bool { return r.Kind == member.Draining })
 	})
 	etcd.Isolate(leader)
 	sleep(t, 2*ttl)

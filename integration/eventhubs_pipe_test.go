@@ -38,7 +38,7 @@ func TestConsume_CheckpointsSlowPipeReader(t *testing.T) {
 		return checkpoints[0].Position.SequenceNumber()
 	}
 
-	first := s.startConsume("--from", "earliest", "--checkpoint-count", "10")
+	first := s.startConsume("--from", "earliest", "--checkpoint-count", "10", "--ttl", "10s")
 	handled, checkpoint := int64(-1), int64(-1)
 	for tick := time.NewTicker(5 * time.Millisecond); checkpoint < 100; <-tick.C {
 		event, err := first.next()
@@ -58,7 +58,7 @@ func TestConsume_CheckpointsSlowPipeReader(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 	require.Error(t, first.cmd.Wait())
 
-	second := s.startConsume()
+	second := s.startConsume("--checkpoint-interval", "1h") // It must not checkpoint the event that we read.
 	event, err := second.next()
 	require.NoError(t, err)
 	require.Equal(t, covered()+1, event.SequenceNumber)

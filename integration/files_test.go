@@ -29,7 +29,7 @@ import (
 func TestConsume_ReadsNewFiles(t *testing.T) {
 	t.Parallel()
 	stream := newFiles(t)
-	f := newFleet(t, stream, etcdtest.Start(t).Endpoints())
+	f := newFleet(t, stream, etcdtest.Start(t).Endpoints(), "--ttl", "10s") // A lost lease would repeat lines.
 	f.start("a", "b")
 	f.await("both have joined", func() bool {
 		return len(f.loggedLocked("a", "joined the group")) > 0 && len(f.loggedLocked("b", "joined the group")) > 0

@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
@@ -25,6 +27,7 @@ func TestFirstConsumer_ProgramsHandleAllEvents(t *testing.T) {
 	t.Parallel()
 	page := readTutorial(t)
 	page.install()
+	t.Cleanup(func() { awaitDevEtcdExit(t, filepath.Join(page.folder, "dev")) })
 	hub := hubsim.Start(t, hubsim.Options{Partitions: 2, Events: 4})
 
 	// Python handles the events from before its start. A partition's second event follows the first one's checkpoint.
@@ -144,4 +147,17 @@ func (p tutorial) runUntil(hub *hubsim.Server, heading string, wanted ...string)
 	require.Zero(p.t, process.Wait(), "exit status")
 
 	return printed
+}
+
+// awaitDevEtcdExit waits for the etcd of --dev, which outlives the command for a moment, and keeps creating its lock
+// files. Only then can its folder be deleted.
+func awaitDevEtcdExit(t *testing.T, folder string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), awaitTimeout)
+	defer cancel()
+
+	server := flock.New(filepath.Join(folder, "server"))
+	_, err := server.TryLockContext(ctx, 20*time.Millisecond)
+	require.NoError(t, err)
+	require.NoError(t, server.Close())
 }

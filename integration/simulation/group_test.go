@@ -177,7 +177,10 @@ func (g *group) follow(events []*clientv3.Event) {
 
 		before[i] = g.records[key]
 		g.records[key] = value
-		if value == "" {
+
+		// All readers ignore the copy of a condition that has no lease. The planner may never learn of it.
+		isIgnored := strings.HasPrefix(key, "condition/") && e.Kv.Lease == 0
+		if value == "" || isIgnored {
 			delete(g.records, key)
 		}
 
