@@ -30,6 +30,17 @@ func knownFailures() []knownFailure {
 			}),
 		},
 		{
+			// Many bad events count as an outage. Only the oldest then uses up attempts, but it has to take turns with all
+			// the others, so each skip takes SkipAfter whole rounds.
+			name:  "oldest-waits-for-its-turn",
+			rules: []string{"groupsCatchUp"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				r, in := l.currentRun(), l.program()
+				round := time.Duration(len(r.failing)) * in.retryDelay()
+				return in.SkipAfter > 0 && r.isInOutage(in) && round > patience*3/4
+			}),
+		},
+		{
 			// A transient error never splits a batch, so one that is too large for the dependency fails forever.
 			name:  "large-batch-never-splits",
 			rules: []string{"reportedEventIsToBlame", "groupsCatchUp"},

@@ -171,7 +171,7 @@ func (g *group) plansAreFair() {
 	}
 }
 
-// Summed over all streams, the shares of equal pods differ by at most one.
+// Summed over all streams, the shares of equal pods differ by at most one, unless a watch has dropped events.
 func (w *world) podsAreBalanced() {
 	isUniform := func(g *group) bool {
 		return g.balancesByCount() && g.isUnconstrained() && g.spec.Without == nil &&
@@ -179,7 +179,8 @@ func (w *world) podsAreBalanced() {
 	}
 
 	areEqual := w.options.Weights == nil && w.options.Capacities == nil
-	if !w.isSettled() || !areEqual || count(w.groups, isUniform) < len(w.groups) {
+	dropsEvents := slices.ContainsFunc(w.scenario.Steps, func(s step) bool { return s.How == "watches" })
+	if !w.isSettled() || !areEqual || dropsEvents || count(w.groups, isUniform) < len(w.groups) {
 		return
 	}
 
