@@ -585,7 +585,9 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 		covered := filter(l.events, l.covers)
 		l.checkpoint, _, _ = record.DecodeCheckpoint([]byte(after))
 		l.ahead, _, _ = seqset.Decode(l.checkpoint.State.Ahead, record.NullableNumber(l.checkpoint.Position))
-		if l.checkpoint.OwnerID != operatorID {
+
+		// The model follows an operator's edit at once, but its watch may still deliver checkpoints from before that.
+		if l.checkpoint.OwnerID != operatorID && p.token > p.editedAt {
 			l.wasRewound(filter(covered, func(e *event) bool { return !l.covers(e) }))
 			l.checkCheckpoint()
 		}

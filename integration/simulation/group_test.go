@@ -88,6 +88,7 @@ type partition struct {
 
 	fence     int64 // Its destination rejects calls with a lower token.
 	takenAway spans // by an operator
+	editedAt  int64 // the revision of the snapshot from which an operator has last changed its checkpoint
 	calls     []*call
 
 	// One of these is set, or none.

@@ -138,6 +138,7 @@ func (p *partition) rewrite(since *groups.Snapshot, c tenure.Checkpoint, ops ...
 	if ok {
 		p.takenAway.add(w.now(), 0)
 		p.fence = max(p.fence, since.Revision+1)
+		p.editedAt = since.Revision
 		w.after(time.Second, func() { p.ownersNoticeForce(since.Revision) })
 	}
 
