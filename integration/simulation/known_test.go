@@ -26,7 +26,9 @@ func knownFailures() []knownFailure {
 			name:  "poison-blocks-skips",
 			rules: []string{"permanentErrorsSkip", "groupsCatchUp"},
 			applies: ofConsumer(func(l *eventLog) bool {
-				return l.hasFailed(func(c *eventCall) bool { return c.wasBehindOlder && c.fault.how == failPermanent })
+				return l.hasFailed(func(c *eventCall) bool {
+					return c.fault.how == failPermanent && (c.wasBehindOlder || c.followsInheritedFailure())
+				})
 			}),
 		},
 		{
@@ -139,6 +141,19 @@ func knownFailures() []knownFailure {
 
 func ofConsumer(applies func(*eventLog) bool) func(*partition) bool {
 	return func(p *partition) bool { return p.log != nil && applies(p.log) }
+}
+
+// followsInheritedFailure reports whether an older event has also failed in an earlier run, which counts toward an
+// outage.
+func (c *eventCall) followsInheritedFailure() bool {
+	for older := range c.run.failing {
+		isEarlier := func(failed *eventCall) bool { return failed.run != c.run }
+		if older.number < c.events[0].number && slices.ContainsFunc(older.failures, isEarlier) {
+			return true
+		}
+	}
+
+	return false
 }
 
 // hasFailed reports whether an event waits for a retry because of such a call.
