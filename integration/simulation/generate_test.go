@@ -181,6 +181,16 @@ func (g *generator) aroundPositions() {
 	// Such a stream can only gain its bounds.
 	if !spec.Program.Bounds {
 		g.actions = append(g.actions, "deploy", "crash")
+		return
+	}
+
+	// A rewind has something to preserve only after several steps in one partition, and a change of the stream hides what
+	// it gets wrong. So some scenarios have nothing else.
+	if spec.Program.hasLedger() && g.oneIn(3) {
+		spec.Partitions = 1
+		g.isCalm = false
+		g.actions = pick(g, []string{"poison", "reset", "restore"}, []string{"poison", "reset", "restore"},
+			[]string{"empty database", "poison"})
 	}
 }
 

@@ -450,7 +450,8 @@ func (l *eventLog) idlePollsCheckBounds() {
 	w, r := l.world(), l.currentRun()
 	isIdle := !l.p.owner.program.Blocks && r.drops == 0 && len(r.calls)+len(r.failing) == 0 && r.calledAt < w.now()-tick
 	isDue := isIdle && l.isTruncationVisible() && count(l.events, (*event).isOwed) == 0
-	if w.persists(r, 5*pollInterval+maxReopenDelay, isDue) {
+	hasReader := !w.hasFaultSince(l.p.owner.process.machine, w.now()-maxReopenDelay)
+	if w.persists(r, 5*pollInterval, isDue && hasReader) {
 		w.violatedf(l.p, "the stream ends at %d, and %v is at %d", l.next-1, l.p.owner, l.highestKnown())
 	}
 }
