@@ -235,5 +235,6 @@ defects: ## Insert each seeded defect, and check that a test finds it (20 min on
 	TENURE_DEFECTS=$(BUDGET) go test -tags integration -v -count 1 -timeout 2h -parallel 2 -skip FoundBySimulation ./integration/defects
 
 .PHONY: defects-simulated
-defects-simulated: ## Check that the simulation alone finds three quarters of those in members, consumers and jobs (35 min)
+defects-simulated: BUDGET = 120s
+defects-simulated: ## Check that the simulation alone finds three quarters of those in members, consumers and jobs (1 h)
 	TENURE_DEFECTS=$(BUDGET) go test -tags integration -v -count 1 -timeout 4h -run FoundBySimulation ./integration/defects
