@@ -190,6 +190,7 @@ func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
 	old, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 	cluster.Node(0).Stop()
+	require.NoError(t, old.Err())
 	listed := make(chan []tenure.Ownership, 1)
 	go func() {
 		found, _ := a.ListOwnership(harness.Context(t), a.group)

@@ -134,20 +134,19 @@ func TestGroup_FencesPausedMember(t *testing.T) {
 
 	stats := c.requireGuarantees()
 	require.Zero(t, stats.NotCheckpointed)
-	var rejected, unanswered int
+	rejected := 0
 	for _, r := range c.reports["b"] {
 		switch {
 		case r.Kind == member.LateCheckpoint && r.Outcome == member.OutcomeLost:
 			rejected++
 		case r.Kind == member.LateCheckpoint: // There was no response in time.
-			unanswered++
 			require.Equal(t, member.OutcomeUnknown, r.Outcome, "checkpoint %d of partition %s", r.Sequence, r.Partition)
 		case r.Kind == member.Handled && r.Began >= resumed:
 			// After the pause, it handles only partitions that it has claimed since.
 			require.Greater(t, r.Fence, fenceBefore(c.reports["b"], r.Partition, resumed), "an event under a former claim")
 		}
 	}
-	require.Positive(t, rejected+unanswered, "late checkpoints") // A busy etcd may respond to none in time.
+	require.Positive(t, rejected, "late checkpoints")
 	t.Logf("paused for %v; %d late checkpoints rejected; %d of %d events handled again; %d checkpoints",
 		(resumed - paused).Round(time.Millisecond), rejected, stats.Repeated, stats.Events, stats.Checkpoints)
 }

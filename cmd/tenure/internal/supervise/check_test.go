@@ -85,5 +85,5 @@ func TestCheck_KillsChildrenWhenCanceled(t *testing.T) {
 	cancel()
 	_, err = io.ReadAll(child)
 	require.NoError(t, err)
-	require.ErrorContains(t, <-result, "killed")
+	require.ErrorContains(t, <-result, "signal 9")
 }
