@@ -40,7 +40,11 @@ type program struct {
 func newProgram(t *testing.T, partitions int, work func(partition string)) *program {
 	t.Helper()
 	admission.Reset()
-	return &program{client: etcdtest.Start(t).Client(t), partitions: harness.Partitions(partitions), work: work}
+
+	// The gate would take the goroutines of an embedded etcd for other work of the program, and raise its tolerance.
+	etcd := etcdtest.StartProcesses(t, 1)
+
+	return &program{client: etcd.Client(t), partitions: harness.Partitions(partitions), work: work}
 }
 
 // kind returns the Run method of a program.
@@ -200,6 +204,12 @@ func (l *load) work(partition string) {
 		l.mu.Unlock()
 		return
 	}
+
+	// The claims of all partitions have just filled the run queue. They are other work too, but they are over.
+	if l.peak == 0 {
+		admission.Reset()
+	}
+
 	l.running++
 	l.peak = max(l.peak, l.running)
 	l.mu.Unlock()
@@ -218,7 +228,7 @@ func runBusy(t *testing.T, k kind, partitions, calls int) {
 	l := &load{partitions: partitions, calls: calls, seen: make(map[string]bool)}
 	p := newProgram(t, partitions, l.work)
 
-	// The race detector slows the embedded etcd down, which can raise the gate's tolerance to its maximum.
+	// The race detector slows the member's own goroutines down, which can raise the gate's tolerance.
 	if testkit.UnderRace {
 		p.options.LeaseTTL = time.Minute
 	}
