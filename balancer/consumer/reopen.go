@@ -60,7 +60,7 @@ func (r *readRetries) await(ctx context.Context, err error) error {
 		delay = r.backoff.Next()
 
 		if r.isReported() {
-			r.report(driver.FailureReport{Failures: r.failures, Err: readError(err), OfStream: true})
+			r.report(driver.FailureReport{Failures: r.failures, Err: readError(err)})
 		}
 	}
 

@@ -48,8 +48,8 @@ type Config struct {
 	// Sparse is published in the member's record, see [groups.MemberRecord].Sparse.
 	Sparse bool
 
-	// ReportsFailures means that the handler retries its own work. The member then applies no stall limit, and the
-	// handler counts as working only while it reports no failures.
+	// ReportsFailures means that the handler retries its own work. The member then applies no stall limit, and only
+	// a success or [Run.SetExcused] makes it ready.
 	ReportsFailures bool
 
 	// Exhausted is nil unless partitions can finish. The member calls it when it owns nothing, the planner has nothing

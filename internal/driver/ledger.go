@@ -2,6 +2,7 @@ package driver
 
 import (
 	"errors"
+	"time"
 
 	"github.com/tenure-go/tenure"
 )
@@ -21,6 +22,10 @@ type LedgerOwner struct {
 	// Draining is closed when the partition should be released. A call that is still waiting to start its work then
 	// returns [ErrStopped].
 	Draining <-chan struct{}
+
+	// StallLimit is Options.StallLimit. The ledger makes it the deadline of each transaction, and limits everything before
+	// that to stall.LedgerLimit. So the owner allows a call the sum of both.
+	StallLimit time.Duration
 
 	// Position returns a part's latest checkpoint. It is nil for a consumer.
 	Position func() tenure.Position
