@@ -24,7 +24,6 @@ func TestConcurrency_StallLimitAppliesToEachCall(t *testing.T) {
 				<-ctx.Done()
 				assert.Equal(t, 3*time.Second, time.Since(began))
 				assert.ErrorIs(t, context.Cause(ctx), balancer.ErrStalled)
-				assert.ErrorContains(t, context.Cause(ctx), "sequence number 3")
 				return nil
 			}
 			pass(100 * time.Millisecond)
@@ -32,10 +31,14 @@ func TestConcurrency_StallLimitAppliesToEachCall(t *testing.T) {
 		}), options{Concurrency: 4, Options: balancer.Options{StallLimit: 3 * time.Second}})
 		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 399 })
 		require.EqualValues(t, 2, tries.Load())
-		require.LessOrEqual(t, len(w.handled()), 400+3, "what the others have handled is checkpointed")
+		require.ElementsMatch(t, upTo(400), w.handled(), "no other call is repeated")
 
 		pass(time.Minute)
-		require.Len(t, w.logged("handler failed"), 1, "waiting for events is not a stall")
+		require.Empty(t, w.logged("handler failed"), "the partition has not restarted")
+
+		failures := w.logged("event failed")
+		require.Len(t, failures, 1, "waiting for events is not a stall")
+		require.EqualValues(t, 3, failures[0].ContextMap()["sequence_number"])
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/balancer/internal/stall"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -161,9 +162,11 @@ func (d *delivery[T]) intoLedger() error {
 			return errors.New("got neither a ledger nor an error")
 		}
 
-		// The ledgers of package exactlyonce stop waiting for a connection when a drain begins.
+		// The ledgers of package exactlyonce stop waiting for a connection when a drain begins. They apply the stall limit
+		// themselves, once that wait is over.
 		if drainable, ok := ledger.(driver.Ledger); ok {
-			drainable.Attach(driver.LedgerOwner{Draining: d.stopping.Done()})
+			drainable.Attach(driver.LedgerOwner{Draining: d.stopping.Done(), StallLimit: d.options.StallLimit})
+			d.callLimit += stall.LedgerLimit(d.options.StallLimit)
 		}
 
 		d.ledger = ledger
@@ -223,6 +226,7 @@ func (d *delivery[T]) verify() error {
 		d.verification.hasPassed = true
 	}
 
-	d.verification.dueAt = time.Now().Add(d.options.CheckpointInterval)
+	_, requested := retry.ClassOf(err)
+	d.verification.dueAt = time.Now().Add(max(d.options.CheckpointInterval, requested))
 	return nil
 }

@@ -67,6 +67,7 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 	if from.isRecreated {
 		from.progress.State.Ahead = ""
 		from.progress.State.Retries = ""
+		from.progress.State.Blocked = false
 	}
 
 	return from, err

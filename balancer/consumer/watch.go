@@ -28,7 +28,7 @@ func (f *filler[T]) checkBounds(ctx context.Context) (bounds Bounds, after tenur
 	// could be added and read in between. It would lie beyond the bounds, and we would pause a healthy partition.
 	d.mu.Lock()
 	after = f.after
-	highest := max(after.SequenceNumber(), d.buffer.lastEvent.SequenceNumber())
+	highest := max(after.SequenceNumber(), d.buffer.lastEvent.SequenceNumber(), d.buffer.highest)
 	if !d.isClosed() {
 		highest = max(highest, seqset.Last(d.schedule.HandledAhead()))
 	}
@@ -56,6 +56,10 @@ func (f *filler[T]) checkBounds(ctx context.Context) (bounds Bounds, after tenur
 	case !bounds.NeverTruncated && highest > bounds.Latest.SequenceNumber():
 		return bounds, after, &TruncatedError{Last: bounds.Latest.SequenceNumber()}
 	}
+
+	// The events up to Earliest have expired, so they are nothing to do either.
+	last := max(after.SequenceNumber(), bounds.Earliest.SequenceNumber())
+	d.setCaughtUp(last >= bounds.Latest.SequenceNumber(), 0)
 
 	return bounds, after, nil
 }
@@ -139,8 +143,9 @@ type streamCall struct {
 func (f *filler[T]) watchBounds(ctx context.Context) error {
 	var previous, behind *streamCall
 	var behindSince time.Time
+	var requested time.Duration // by the last error
 
-	for retry.Sleep(ctx, boundsInterval) == nil {
+	for retry.Sleep(ctx, max(boundsInterval, requested)) == nil {
 		call := f.call.Load()
 		isWaiting := call != nil && call == previous
 		previous = call
@@ -156,6 +161,8 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 			bounds, after, err = f.checkBounds(ctx)
 			return err
 		})
+
+		_, requested = retry.ClassOf(err)
 
 		// If the bounds fail too, the network may be dropping all packets. Only the attempt to replace the reader reports
 		// that.

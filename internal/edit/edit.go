@@ -66,7 +66,8 @@ func (r Request) forget(pending string, change func(*ledger.Forget)) string {
 	return request.Encode()
 }
 
-// Skip marks an event as handled, in the position or in the list. It also returns the record of the skip.
+// Skip marks an event as handled, in the position or in the list, and the partition as no longer blocked. It also
+// returns the record of the skip.
 //
 // Errors: [ErrNoSequenceNumber] for the stored checkpoint; another error if the event does not block the partition.
 func Skip(since *groups.Snapshot, r Request, event int64) (tenure.Checkpoint, groups.SkippedEvent, error) {
@@ -96,6 +97,7 @@ func Skip(since *groups.Snapshot, r Request, event int64) (tenure.Checkpoint, gr
 	}
 
 	c.State.Ahead = seqset.Encode(at, 0, after)
+	c.State.Blocked = false
 
 	return c, groups.SkippedEvent{
 		Group: since.Group, PartitionID: r.Partition, SequenceNumber: event, Stream: c.Position.Generation(),
@@ -136,8 +138,8 @@ func Truncate(since *groups.Snapshot, r Request, last int64) (tenure.Checkpoint,
 }
 
 // Reset sets the position, and clears what belongs to the old one: the list, the retries, the count of skips, and
-// whether the partition is finished. With reapply, it asks a ledger to forget the events after the new position.
-// Without, it takes back an earlier request of that kind.
+// whether the partition is blocked or finished. With reapply, it asks a ledger to forget the events after the new
+// position. Without, it takes back an earlier request of that kind.
 //
 // Errors: [ErrNoSequenceNumber] for the new position, if reapply is set; [ErrNeedsReapply].
 func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) (tenure.Checkpoint, error) {
@@ -159,6 +161,7 @@ func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) 
 	c.State.Ahead = ""
 	c.State.Retries = ""
 	c.State.Skips = 0
+	c.State.Blocked = false
 	c.State.Finished = false
 
 	c.State.Forget = r.forget(c.State.Forget, func(f *ledger.Forget) {

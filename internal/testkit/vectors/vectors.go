@@ -85,6 +85,7 @@ type Checkpoint struct {
 	Ledger           string    `json:"ledger"`
 	Retries          string    `json:"retries"`
 	Skips            int       `json:"skips"`
+	Blocked          bool      `json:"blocked"`
 	Forget           string    `json:"forget"`
 	Reset            bool      `json:"reset"`
 	Arrivals         *int64    `json:"arrivals"`

@@ -25,6 +25,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"Failure.Replaces", "MemberRecord.Lock", "MemberRecord.Replaced", "MemberRecord.Process",
 		"PlannerRecord.Lock", "CheckpointState.Ledger", "CheckpointState.Forget", "CheckpointState.Reset",
 		"CheckpointState.Skips",
+		"CheckpointState.Blocked",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
 		"Assignment.HasNonMembers", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
 		"Snapshot.GraceCommands", "Controls.Attempted",

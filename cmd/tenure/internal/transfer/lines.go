@@ -30,6 +30,7 @@ type line struct {
 	Finished         bool      `json:"finished,omitzero"`
 	Ahead            string    `json:"ahead,omitzero"`
 	Skips            int       `json:"skips,omitzero"`
+	Blocked          bool      `json:"blocked,omitzero"`
 	Ledger           string    `json:"ledger,omitzero"`
 	Forget           string    `json:"forget,omitzero"`
 	Reset            bool      `json:"reset,omitzero"`
@@ -53,6 +54,7 @@ func WriteLines(w io.Writer, s *groups.Snapshot) error {
 			Finished:         c.State.Finished,
 			Ahead:            c.State.Ahead,
 			Skips:            c.State.Skips,
+			Blocked:          c.State.Blocked,
 			Ledger:           c.State.Ledger,
 			Forget:           c.State.Forget,
 			Reset:            c.State.Reset,
@@ -153,7 +155,8 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 		OwnerID:     l.OwnerID,
 		Position:    tenure.Position{}.WithGeneration(l.Stream),
 		State: tenure.CheckpointState{
-			Finished: l.Finished, Ahead: l.Ahead, Skips: l.Skips, Ledger: l.Ledger, Forget: l.Forget, Reset: l.Reset,
+			Finished: l.Finished, Ahead: l.Ahead, Skips: l.Skips, Blocked: l.Blocked,
+			Ledger: l.Ledger, Forget: l.Forget, Reset: l.Reset,
 		},
 	}
 	c = record.WithNullable(c, l.SequenceNumber, l.Offset)
