@@ -8,14 +8,15 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/internal/stall"
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
 
-// call calls the handler once. If the call's context was canceled, it returns the cause, whatever the handler returned.
-func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error) {
+// call calls the handler once. If ownership ends meanwhile, it returns the cause, whatever the handler returned. The
+// stall limit is left to step, because it differs between handlers.
+func (r *partRun) call(step stepFunc, part Part) (to tenure.Position, done bool, err error) {
 	owned := r.run.Owned()
 
 	// The call gets the ownership's context, which a drain does not cancel. Its Err also checks the clock, so no call
@@ -25,7 +26,7 @@ func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error)
 	}
 
 	err = r.watch(goCall(func() (err error) {
-		to, done, err = step(owned, r.part, r.position())
+		to, done, err = step(owned, part, r.position())
 		return err
 	}))
 
@@ -37,6 +38,21 @@ func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error)
 
 	return to, done, err
 }
+
+// stepWithDeadline is the [stepFunc] of [Whole] and [Steps].
+func (r *partRun) stepWithDeadline(
+	ctx context.Context, part Part, from tenure.Position,
+) (to tenure.Position, done bool, err error) {
+	err = stall.Call(ctx, r.job.options.StallLimit, r.abortStalled, func(ctx context.Context) (err error) {
+		to, done, err = r.job.handler.step(ctx, part, from)
+		return err
+	})
+
+	return to, done, err
+}
+
+// abortStalled ends the run because a call ignores that the stall limit has canceled it.
+func (r *partRun) abortStalled() { r.run.Abort(stall.ErrStalled) }
 
 // goCall runs user code in a goroutine, and sends its error on the returned channel. A panic is converted to an error.
 func goCall(f func() error) <-chan error {
@@ -58,11 +74,10 @@ func goCall(f func() error) <-chan error {
 	return result
 }
 
-// watch waits for the result of a call. The member times the call, and the run is aborted at the stall limit. Both
-// timers restart whenever the call marks a new position or stores a checkpoint.
+// watch waits for the result of a call, while the member times it. That restarts whenever the call marks a new position
+// or stores a checkpoint.
 func (r *partRun) watch(result <-chan error) error {
 	end := r.run.Time(driver.Timed{Began: time.Now()})
-	stall := r.stallTimer()
 
 	for {
 		select {
@@ -72,21 +87,8 @@ func (r *partRun) watch(result <-chan error) error {
 		case <-r.progressed:
 			end()
 			end = r.run.Time(driver.Timed{Began: time.Now()})
-			stall = r.stallTimer()
-		case <-stall:
-			// This cancels the call's context. The loop still waits for the call to return.
-			r.run.Abort(balancer.ErrStalled)
 		}
 	}
-}
-
-// stallTimer returns a channel that fires at the stall limit, or never if there is none.
-func (r *partRun) stallTimer() <-chan time.Time {
-	if r.job.options.StallLimit == 0 {
-		return nil
-	}
-
-	return time.After(r.job.options.StallLimit)
 }
 
 // report updates the member's view of the part's failures.
@@ -147,12 +149,4 @@ func (r *partRun) succeeded(at tenure.Position) {
 	r.mu.Unlock()
 
 	r.report(driver.FailureReport{})
-}
-
-// restartTimers makes watch time the current call from now.
-func (r *partRun) restartTimers() {
-	select {
-	case r.progressed <- struct{}{}:
-	default:
-	}
 }

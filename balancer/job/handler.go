@@ -19,6 +19,11 @@ type Part struct {
 	// keeps it.
 	FencingToken int64
 
+	// Attempt is the number of this attempt, starting at 1. It is one more than the attempts that have counted toward
+	// Options.MaxAttempts since the part's last stored step, in any process. So a transient error does not raise it, and
+	// the call after a successful step has 1 again. It is 0 if a ledger is opened only for [Ledger].Done.
+	Attempt int
+
 	log *zap.Logger // nil unless a job has created the part
 }
 

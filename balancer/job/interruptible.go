@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/internal/stall"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -26,8 +27,9 @@ import (
 // handlers, a call whose ctx was canceled is repeated, whatever it returns. If you stop a library by canceling a
 // context of your own at the drain, do not pass its error on: that would be a failed attempt.
 //
-// The call counts as slow, and toward Options.StallLimit, only from its latest progress. If its process dies, that
-// costs one attempt even after progress, so with a MaxAttempts of 1 a part does not survive a crash.
+// The call counts as slow, and toward Options.StallLimit, only from its latest progress, so ctx has no deadline.
+// At that limit, ctx is canceled and [Call.Draining] is closed, and later positions are rejected. If its process dies,
+// that costs one attempt even after progress, so with a MaxAttempts of 1 a part does not survive a crash.
 func Interruptible(do func(ctx context.Context, part Part, call *Call) (done bool, err error)) Handler {
 	return Handler{interruptible: do}
 }
@@ -38,6 +40,9 @@ func Interruptible(do func(ctx context.Context, part Part, call *Call) (done boo
 // Only a job can create a Call. To test the work without one, pass the Call on as an interface of your own.
 type Call struct {
 	run      *partRun
+	ctx      context.Context // the function's
+	draining <-chan struct{}
+	stalls   *time.Timer // cancels ctx; nil without a stall limit
 	returned atomic.Bool
 }
 
@@ -45,17 +50,53 @@ var errCallReturned = errors.New("job: the function that received this Call has 
 
 // stepInterruptible is the [stepFunc] of an interruptible handler, which stores its own positions.
 func (r *partRun) stepInterruptible(ctx context.Context, part Part, _ tenure.Position) (tenure.Position, bool, error) {
-	call := &Call{run: r}
+	// This is stall.Call with a limit that progress restarts.
+	limited, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer stall.After(limited, stall.Grace, r.abortStalled)()
+
+	// If Draining were closed just before the function's context is canceled, it could take a lost part for a drain. So
+	// in that case it is closed only through limited.
+	draining, drain := context.WithCancel(limited)
+	defer drain()
+	defer context.AfterFunc(r.draining, func() {
+		if ctx.Err() == nil {
+			drain()
+		}
+	})()
+
+	call := &Call{run: r, ctx: stall.Checked(limited, ctx), draining: draining.Done()}
 	defer call.returned.Store(true)
 
-	done, err := r.job.handler.interruptible(ctx, part, call)
+	if limit := r.job.options.StallLimit; limit > 0 {
+		call.stalls = time.AfterFunc(limit, func() { cancel(stall.ErrStalled) })
+		defer call.stalls.Stop()
+	}
+
+	done, err := r.job.handler.interruptible(call.ctx, part, call)
+	if errors.Is(context.Cause(limited), stall.ErrStalled) {
+		err = stall.Late(err)
+	}
+
 	return tenure.Position{}, done, err
+}
+
+// restartTimers makes the call count as slow, and toward the stall limit, from now.
+func (c *Call) restartTimers() {
+	if c.stalls != nil {
+		c.stalls.Reset(c.run.job.options.StallLimit)
+	}
+
+	select {
+	case c.run.progressed <- struct{}{}:
+	default:
+	}
 }
 
 // Draining returns a channel that is closed when the function should stop: because the part moves or the process shuts
 // down, or because the function's context is canceled. After a drain has begun, the function has Options.DrainTimeout
 // to return.
-func (c *Call) Draining() <-chan struct{} { return c.run.draining }
+func (c *Call) Draining() <-chan struct{} { return c.draining }
 
 // Position returns the position to continue after: the one last passed to Mark or Checkpoint, even by an earlier call
 // that has failed. Initially it is the stored checkpoint, or the zero position if there is none.
@@ -80,14 +121,14 @@ func (c *Call) Mark(at tenure.Position) error {
 		return err
 	}
 
-	if owned := r.run.Owned(); owned.Err() != nil {
-		return context.Cause(owned)
+	if c.ctx.Err() != nil {
+		return context.Cause(c.ctx)
 	}
 
 	// A function that repeats its position before each failure makes no progress, and must run out of attempts.
 	if at != r.position() {
 		r.succeeded(at)
-		r.restartTimers()
+		c.restartTimers()
 	}
 
 	return nil
@@ -112,7 +153,7 @@ func (c *Call) Checkpoint(at tenure.Position) error {
 		}
 	}
 
-	r.restartTimers()
+	c.restartTimers()
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/internal/stall"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/retry"
@@ -33,12 +34,16 @@ type Ledger interface {
 // WithLedger returns a handler that processes a part in steps, like [Steps], but leaves the cursor to a [Ledger].
 //
 // open is called before the first step, and its error is treated like a step's. The ledger is closed when the part is
-// done or moves, and after a failed step: the retry opens a new one.
+// done or moves, and after a failed step: the retry opens a new one. So Part.Attempt is that of the ledger's first
+// step, and each later step is a first attempt.
+//
+// Options.StallLimit is the deadline of each Step. open and Done get at least a minute. The ledger must not keep their
+// contexts.
 //
 // Before [Job.Run] returns, it opens a ledger for each part that is done according to etcd, and calls only Done. The
-// process does not own these parts, so Part.FencingToken is 0. Parts that are not done according to their ledger, for
-// example after a restore from a backup, are processed again. A failed check is retried like a step, and Run returns
-// the last error.
+// process does not own these parts, so Part.FencingToken and Part.Attempt are 0. Parts that are not done according to
+// their ledger, for example after a restore from a backup, are processed again. A failed check is retried like a step,
+// and Run returns the last error.
 func WithLedger(open func(ctx context.Context, part Part) (Ledger, error)) Handler {
 	return Handler{openLedger: open}
 }
@@ -48,9 +53,10 @@ const maxProgress = 200
 
 // lazyLedger opens a ledger during the first call that needs it, so that the rules for calls also apply to opening.
 type lazyLedger struct {
-	open   func(ctx context.Context, part Part) (Ledger, error)
-	owner  driver.LedgerOwner // zero if the process does not own the part
-	opened Ledger
+	open    func(ctx context.Context, part Part) (Ledger, error)
+	owner   driver.LedgerOwner // zero if the process does not own the part
+	overdue func()             // called if a step ignores its deadline, see stall.Call
+	opened  Ledger
 }
 
 func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
@@ -77,11 +83,26 @@ func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
 
 // step is a [stepFunc].
 func (l *lazyLedger) step(ctx context.Context, part Part, _ tenure.Position) (tenure.Position, bool, error) {
-	if err := l.ensureOpen(ctx, part); err != nil {
+	limit := l.owner.StallLimit
+	err := stall.Call(ctx, stall.LedgerLimit(limit), l.overdue, func(ctx context.Context) error {
+		return l.ensureOpen(ctx, part)
+	})
+	if err != nil {
 		return tenure.Position{}, false, err
 	}
 
-	done, progress, err := l.opened.Step(ctx)
+	// Such a ledger applies both limits itself, see driver.LedgerOwner.
+	if _, isOwn := l.opened.(driver.Ledger); isOwn {
+		limit += stall.LedgerLimit(limit)
+	}
+
+	var done bool
+	var progress string
+	err = stall.Call(ctx, limit, l.overdue, func(ctx context.Context) (err error) {
+		done, progress, err = l.opened.Step(ctx)
+		return err
+	})
+
 	if len(progress) > maxProgress {
 		progress = progress[:maxProgress] + "…"
 	}
@@ -142,9 +163,9 @@ func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
 	ledger := lazyLedger{open: j.handler.openLedger}
 	defer ledger.close(part.log)
 
-	if limit := j.options.StallLimit; limit > 0 {
+	if limit := stall.LedgerLimit(j.options.StallLimit); limit > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, limit)
+		ctx, cancel = context.WithTimeoutCause(ctx, limit, stall.ErrStalled)
 		defer cancel()
 	}
 
