@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/semaphore"
 )
@@ -85,33 +84,6 @@ func (db *Database[Tx]) joinBudget() (b *budget, leave func()) {
 		b.users--
 		if b.users == 0 {
 			delete(budgets.byPool, pool)
-		}
-	}
-}
-
-// disconnectAfter is how long a function may keep its connection after its context is canceled.
-const disconnectAfter = time.Second
-
-// whenOverdue calls f once ctx has been canceled for disconnectAfter, unless stop is called first. stop waits for f.
-func whenOverdue(ctx context.Context, f func()) (stop func()) {
-	stopped := make(chan struct{})
-	done := make(chan struct{})
-
-	unregister := context.AfterFunc(ctx, func() {
-		defer close(done)
-
-		select {
-		case <-time.After(disconnectAfter):
-			f()
-		case <-stopped:
-		}
-	})
-
-	return func() {
-		// If unregister succeeds, ctx was not canceled, and no goroutine has started.
-		if !unregister() {
-			close(stopped)
-			<-done
 		}
 	}
 }

@@ -48,9 +48,8 @@ type driverPool[Tx any] interface {
 	// connections returns the maximum number of connections of the pool, or 0 if it has no limit.
 	connections() int
 
-	// reset replaces the pool's idle connections if the driver supports that. Otherwise it returns the number of open
-	// connections, each of which is replaced when its transaction fails.
-	reset() (left int)
+	// opened returns the number of connections that the pool has now, idle or in use.
+	opened() int
 
 	// checkPooler returns an error if prepared statements get lost between this process and Postgres.
 	checkPooler(ctx context.Context) error

@@ -32,6 +32,11 @@
 // Pass the function's context to every statement and query. A function that is still running one second after its
 // context is canceled loses its connection, so that it blocks neither the next owner nor the pool's Close.
 //
+// StallLimit is the deadline of each transaction, from the moment it has its connection. A function that returns later
+// is rolled back, and fails with balancer.ErrStalled even if it returns nil. The rules below apply to its error, so a
+// statement that the deadline interrupts is transient. The wait for a connection or a takeover may last a minute, or
+// StallLimit if that is longer, and then fails with a transient error.
+//
 // # Errors
 //
 // Return statement errors unchanged, or wrapped with %w. Whether an error counts as an attempt of its event or part
@@ -45,7 +50,9 @@
 //   - Any other error from the function counts, and so does a panic.
 //
 // [tenure.Permanent], [tenure.Transient] and [tenure.RetryAfter] override this, unless the transaction's own connection
-// is lost or unusable. docs/exactly-once.md lists the SQLSTATEs.
+// is lost or unusable. They do apply if StallLimit has closed it, or a deadline that the function has set for a
+// statement, provided that the function's error wraps the statement's. A requested delay always applies.
+// docs/exactly-once.md lists the SQLSTATEs.
 //
 // # Restores and resets
 //

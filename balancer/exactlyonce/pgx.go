@@ -28,6 +28,7 @@ type pgxDriver struct{ pool *pgxpool.Pool }
 
 func (d pgxDriver) key() any         { return d.pool }
 func (d pgxDriver) connections() int { return int(d.pool.Stat().MaxConns()) }
+func (d pgxDriver) opened() int      { return int(d.pool.Stat().TotalConns()) }
 
 func (d pgxDriver) exec(ctx context.Context, sql string) error {
 	_, err := d.pool.Exec(ctx, sql)
@@ -44,11 +45,6 @@ func scanned(err error) error {
 	}
 
 	return err
-}
-
-func (d pgxDriver) reset() (left int) {
-	d.pool.Reset()
-	return 0
 }
 
 func (d pgxDriver) connect(ctx context.Context) (connection[pgx.Tx], error) {
@@ -172,8 +168,17 @@ func (c *pgxConnection) checkOpen() error {
 	}
 }
 
-// release leaves stale connections to [pgxDriver.reset]. The pool closes one that is busy or still in a transaction.
-func (c *pgxConnection) release(bool) { c.pooled.Release() }
+// release relies on the pool to discard a connection that is closed, busy or still in a transaction.
+func (c *pgxConnection) release(isStale bool) {
+	if isStale {
+		ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout)
+		defer cancel()
+
+		_ = c.conn.Close(ctx)
+	}
+
+	c.pooled.Release()
+}
 
 // disconnect closes the socket, because the methods of a pgx connection are not safe for concurrent use.
 func (c *pgxConnection) disconnect() { _ = c.pooled.Hijack().PgConn().Conn().Close() }

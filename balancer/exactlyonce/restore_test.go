@@ -146,7 +146,9 @@ func TestRestore_EndsEpoch(t *testing.T) {
 		a.takeLastRow()
 
 		// A lost connection would end the epoch too. But the pool may replace it before any call of this partition uses it.
-		a.pgxLedger().db.driver.reset()
+		pooled, isPgx := a.pgxLedger().db.driver.(pgxDriver)
+		require.True(t, isPgx)
+		pooled.pool.Reset()
 		require.ErrorIs(t, a.handle(3, 3), consumer.ErrLedgerChanged)
 	}
 }

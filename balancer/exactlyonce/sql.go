@@ -27,9 +27,7 @@ type sqlDriver struct{ pool *sql.DB }
 
 func (d sqlDriver) key() any         { return d.pool }
 func (d sqlDriver) connections() int { return d.pool.Stats().MaxOpenConnections }
-
-// reset implements driverPool. A pool of database/sql cannot be reset.
-func (d sqlDriver) reset() (left int) { return d.pool.Stats().OpenConnections }
+func (d sqlDriver) opened() int      { return d.pool.Stats().OpenConnections }
 
 func (d sqlDriver) exec(ctx context.Context, text string) error {
 	_, err := d.pool.ExecContext(ctx, text)

@@ -27,7 +27,8 @@ import (
 //
 // Unlike with [Events], a syntax error or a missing column (SQLSTATE 42601, 42703) counts as an attempt.
 //
-// A permanently failed part is retried from its committed cursor whenever a process of the job starts or restarts.
+// A permanently failed part is retried from its committed cursor, by a run that starts after the job has ended or by
+// "tenure partition retry".
 //
 // name, together with the job's group and the part, identifies the record in the database. Keep it stable across
 // deployments: under a new name every part starts over, even if it was done. Only the database decides whether a part
@@ -90,7 +91,7 @@ func (l *partLedger[Tx, C]) key() []any { return []any{l.name, l.part.Group.Stri
 
 // Step commits the next step, unless the part is recorded as done.
 func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress string, err error) {
-	waiting, stop := untilDrain(ctx, l.owner.Draining)
+	waiting, stop := whileWaiting(ctx, l.owner)
 	defer stop()
 
 	err = l.db.retry(waiting, l.part.Logger(), causeInJob, func() (err error) {
@@ -124,6 +125,9 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 	if err != nil {
 		return false, "", err
 	}
+
+	// The next step has fresh attempts, see [job.WithLedger].
+	l.part.Attempt = 1
 
 	return l.epoch.isDone, fmt.Sprintf(stepFormat, l.epoch.steps) + " " + l.epoch.cursor, nil
 }
@@ -224,10 +228,9 @@ func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, current *part
 
 	var encoded string
 	var isDone bool
-	guard := statement{sql: current.guard, args: []any{current.id, current.number, current.steps, current.lock}}
-	result, err := l.db.call(ctx, waiting, guard, func(conn connection[Tx], tx Tx) (err error) {
+	step := func(ctx context.Context, conn connection[Tx], tx Tx) (err error) {
 		isDone, err = l.step(ctx, tx, l.part, at)
-		if err != nil {
+		if err := failIfLate(ctx, err); err != nil {
 			return err
 		}
 
@@ -250,8 +253,10 @@ func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, current *part
 		}
 
 		return err
-	})
+	}
 
+	guard := statement{sql: current.guard, args: []any{current.id, current.number, current.steps, current.lock}}
+	result, err := l.db.call(ctx, waiting, l.owner.StallLimit, guard, step)
 	if result == committed {
 		current.steps++
 		current.cursor = encoded

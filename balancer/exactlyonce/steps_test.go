@@ -36,7 +36,7 @@ func insertTen(ctx context.Context, do execute, part job.Part, cursor *int) (boo
 	return *cursor == partRows, err
 }
 
-func (w *world) part() job.Part { return job.Part{Group: w.group, ID: "eu"} }
+func (w *world) part() job.Part { return job.Part{Group: w.group, ID: "eu", Attempt: 1} }
 
 // openPart returns the ledger of another owner of the part.
 //

@@ -110,7 +110,9 @@ func (db *Database[Tx]) tryWithLock(
 			return context.Cause(ctx)
 		}
 
-		_, err := db.transact(ctx, ctx, guard, func(conn connection[Tx], _ Tx) error { return f(conn) })
+		_, err := db.transact(ctx, ctx, 0, guard, func(_ context.Context, conn connection[Tx], _ Tx) error {
+			return f(conn)
+		})
 		if !isBlocked(err) || !time.Now().Before(deadline) {
 			return err
 		}

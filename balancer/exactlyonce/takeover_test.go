@@ -386,12 +386,21 @@ func TestTakeOver_WaitsForOtherPrograms(t *testing.T) {
 type expiring struct {
 	context.Context
 
+	cancel     context.CancelFunc
 	hasExpired atomic.Bool
+}
+
+func newExpiring(t *testing.T) *expiring {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+
+	return &expiring{Context: ctx, cancel: cancel}
 }
 
 func (c *expiring) Err() error {
 	if c.hasExpired.Load() {
-		return context.Canceled
+		c.cancel()
 	}
 	return c.Context.Err()
 }
@@ -403,7 +412,7 @@ func TestTakeOver_FormerOwnerTerminatesNothing(t *testing.T) {
 		owner, former := w.start("owner"), w.start("former")
 		finish := owner.hold()
 
-		ctx := &expiring{Context: t.Context()}
+		ctx := newExpiring(t)
 		var call sync.WaitGroup
 		call.Go(func() { assert.ErrorIs(t, former.applyAll(ctx, 0, 0), context.Canceled) })
 		w.awaitTakeover()
@@ -425,7 +434,7 @@ func TestTakeOver_LateTerminationSparesNextOwner(t *testing.T) {
 	p.before.Store(regexp.MustCompile("pg_terminate_backend"))
 	finish := next.hold()
 
-	ctx := &expiring{Context: t.Context()}
+	ctx := newExpiring(t)
 	var call sync.WaitGroup
 	call.Go(func() { assert.ErrorIs(t, former.applyAll(ctx, 0, 0), context.Canceled) })
 	<-p.paused

@@ -5,6 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"time"
+
+	"github.com/tenure-go/tenure/balancer/internal/stall"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // outcome is what an epoch knows about its record after a transaction.
@@ -19,17 +23,32 @@ const (
 	unknown
 )
 
+// transactionFunc is the body of a transaction. ctx has the transaction's deadline.
+type transactionFunc[Tx any] func(ctx context.Context, conn connection[Tx], tx Tx) error
+
 // transact calls f in a transaction whose first statement is guard, and commits if f returns nil. f is called only if
-// the guard has succeeded. waiting limits the wait for a connection, and ctx everything after it.
+// the guard has succeeded. waiting limits the wait for a connection, and ctx everything after it. So does limit,
+// unless it is 0.
 func (db *Database[Tx]) transact(
-	ctx, waiting context.Context, guard statement, f func(conn connection[Tx], tx Tx) error,
+	ctx, waiting context.Context, limit time.Duration, guard statement, f transactionFunc[Tx],
 ) (result outcome, err error) {
 	conn, err := db.driver.connect(waiting)
 	if err != nil {
 		return rolledBack, connectionFailed(fmt.Errorf("get a connection: %w", err))
 	}
 
-	defer func() { conn.release(causeOf(err) == byConnection) }()
+	// The context outlasts the release, or database/sql would keep a stale connection, see sqlConnection.isAbandoned.
+	ctx, cancel := withLimit(ctx, limit, stall.ErrStalled)
+	defer cancel()
+
+	defer func() {
+		conn.release(causeOf(err).discardsConnection())
+
+		// The deadline may also have cut off BEGIN or COMMIT. But a COMMIT that has succeeded counts, however late.
+		if err != nil {
+			err = failIfLate(ctx, err)
+		}
+	}()
 
 	// If the guard fails, the record is not as the epoch expects, or the connection is lost. Either ends the epoch.
 	tx, err := conn.begin(ctx, guard)
@@ -55,7 +74,7 @@ func (db *Database[Tx]) transact(
 		}
 	}()
 
-	err = f(conn, tx)
+	err = f(ctx, conn, tx)
 	returned = true
 
 	if err == nil {
@@ -87,7 +106,7 @@ func commit[Tx any](ctx context.Context, conn connection[Tx]) (outcome, error) {
 		return unknown, fmt.Errorf("commit: %w", err)
 	default:
 		// Postgres has not responded, and may have committed.
-		return unknown, connectionFailed(fmt.Errorf("commit: %w", err))
+		return unknown, connectionLost(fmt.Errorf("commit: %w", err))
 	}
 }
 
@@ -102,10 +121,12 @@ func rollbackFailed(err, failure error) error {
 		// err shows that.
 		return err
 	case errors.Is(failure, errUnread):
-		return fmt.Errorf("%w (%w)", err, failure)
+		return retry.WithClassOf(fmt.Errorf("%w (%w)", err, failure), err)
 	case errors.Is(failure, errEnded):
 		return fmt.Errorf("%w (after that: %w)", failure, err)
+	case isOwnDeadline(err):
+		return err
 	default:
-		return connectionFailed(fmt.Errorf("%w (roll back: %w)", err, failure))
+		return connectionLost(fmt.Errorf("%w (roll back: %w)", err, failure))
 	}
 }
