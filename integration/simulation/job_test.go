@@ -227,6 +227,9 @@ func (p *part) failed(c *call, t *try) {
 	if c.fault.how == failAfter {
 		p.due = t.at + c.fault.delay
 		p.delayed = t.outcome
+
+		// The member becomes ready as soon as all its parts wait like this, if only for an instant between two checks.
+		c.by.mayHaveWorked = true
 	}
 }
 
