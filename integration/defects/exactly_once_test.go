@@ -13,7 +13,7 @@ func exactlyOnce() []Defect {
 			`key.generation = generation`, `_ = generation`,
 		), Finder{recorder, "TestRecord_IsSeparateForEachGeneration"}},
 		{"Events are skipped because a database cannot be reached", in("errors.go",
-			`return tenure.RetryAfter(delay, err)`, `return retry.WithClass(err, retry.Permanent, delay)`,
+			`return tenure.RetryAfter(delay, err)`, `return tenure.Permanent(tenure.RetryAfter(delay, err))`,
 		), Finder{recorder, "TestErrors_CountOnlyIfCausedByEvent"}},
 		{"An event that violates a constraint blocks its partition forever", in("errors.go",
 			`"22", "23",`, `"22",`,
