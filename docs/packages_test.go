@@ -37,7 +37,7 @@ func layers() []layer {
 		}},
 		{"Members and the planner", []string{
 			"balancer", "balancer/internal/planner", "balancer/internal/runstate", "balancer/internal/failure",
-			"internal/driver", "internal/plan",
+			"balancer/internal/stall", "internal/driver", "internal/plan",
 		}},
 		{"Records in etcd, and the client", []string{
 			"etcdstore", "etcdstore/sdkadapter", "etcdstore/etcdenv", "internal/groups", "internal/session",
