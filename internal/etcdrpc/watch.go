@@ -28,7 +28,7 @@ const (
 )
 
 // Watch iterates over the responses of a watch that requires a leader, until ctx is canceled or the watch fails.
-// options must include the start revision.
+// options must include the start revision, or else ask for the response that confirms the watch.
 //
 // A client's watches normally share one gRPC stream. With a password they cannot, because whenever a watch starts, etcd
 // checks the token that the gRPC stream was opened with, and tokens expire. Instead, watches that start in the same
