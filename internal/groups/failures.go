@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-// Failure describes a partition whose handler keeps failing. It is informational.
+// Failure describes a partition whose handler keeps failing or is slow. It is informational.
 type Failure struct {
 	PartitionID string `json:"-"`
 
@@ -37,17 +37,24 @@ type Failure struct {
 	// Call is the purpose of that call, such as "open the ledger". It is empty for the handler function itself.
 	Call string `json:"call,omitzero"`
 
-	// SequenceNumber identifies the event that blocks the partition, if there is one.
+	// SequenceNumber identifies the event that blocks the partition. It is nil if there is none, or if only batches
+	// have failed.
 	SequenceNumber *int64 `json:"sequence_number,omitzero"`
 
 	// RetryAt is when the event is retried, by the owner's clock, if the handler has requested a delay. It may be up to
 	// a minute too early if the handler has done so again. Count is 0 if only an earlier owner has called the handler.
 	RetryAt time.Time `json:"retry_at,omitzero"`
 
-	// Limit is set if the failure keeps all other keys of the partition waiting. Key is then the key of the event. Key
-	// is confidential.
+	// Limit is set if one key keeps all other keys of the partition waiting. Key is then that key, unless it is unknown.
+	// Key is confidential. If the key is slow rather than failing, Count is 0 and RetryAt is zero.
 	Limit Limit  `json:"limit,omitzero"`
 	Key   string `json:"key,omitzero"`
+}
+
+// IsSlow reports whether a call is slow, or all keys wait for a key that does not fail.
+func (f Failure) IsSlow() bool {
+	hasFailed := f.Count > 0 || !f.RetryAt.IsZero()
+	return f.Seconds != 0 || (f.Limit != "" && !hasFailed)
 }
 
 func decodeFailure(value []byte) (Failure, error) {
