@@ -177,3 +177,60 @@ func TestDriver_FinishDuringOutage(t *testing.T) {
 		require.EqualValues(t, 7, last.Checkpoints["0"].Position.SequenceNumber())
 	})
 }
+
+// awaitCondition waits until the record of partition 0 matches, and returns it. It is zero if there is none.
+func (f *fleet) awaitCondition(what string, matches func(groups.Failure) bool) groups.Failure {
+	f.t.Helper()
+	return f.await(what, func(s *groups.Snapshot) bool { return matches(s.Failures["0"]) }).Failures["0"]
+}
+
+func isCleared(f groups.Failure) bool { return f.OwnerID == "" }
+
+func TestDriver_PublishesLimitOfSlowKey(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		var events eventLog
+		_, runs := f.startClient("a", recordIn(&events))
+		r := <-runs
+		awaitKey := func(key string) groups.Failure {
+			return f.awaitCondition("the key is published", func(f groups.Failure) bool { return f.Key == key })
+		}
+
+		// A slow key stops the others. That is no failure.
+		r.Report(driver.FailureReport{Limit: groups.LimitSkew, Key: "big"})
+		found := awaitKey("big")
+		require.Equal(t, groups.LimitSkew, found.Limit)
+		require.True(t, found.IsSlow())
+		require.Zero(t, events.count(EventFailed))
+
+		// Another key takes its place, and then the limit ends.
+		r.Report(driver.FailureReport{Limit: groups.LimitSkew, Key: "bigger"})
+		awaitKey("bigger")
+		r.Report(driver.FailureReport{})
+		f.awaitCondition("the record is deleted", isCleared)
+
+		// A limit also ends with its run, and is not part of what the next run reports.
+		r.Report(driver.FailureReport{Limit: groups.LimitBufferBytes, Key: "big"})
+		awaitKey("big")
+		r.Abort(tenure.ErrCheckpointConflict)
+		f.awaitCondition("the record is deleted", isCleared)
+
+		defer (<-runs).Time(driver.Timed{Began: time.Now()})()
+		require.Empty(t, f.awaitCondition("a call is slow", groups.Failure.IsSlow).Limit)
+	})
+}
+
+func TestDriver_SlowCallIsNotBlamedForFailingBatches(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		// Batches have failed, and the next one takes long.
+		_, runs := f.startClient("a", withoutLog)
+		r := <-runs
+		r.Report(driver.FailureReport{Failures: 2, Err: errBroken})
+		defer r.Time(driver.Timed{Began: time.Now(), Event: tenure.At(7)})()
+		<-time.After(time.Minute)
+
+		found := f.mirror.Snapshot().Failures["0"]
+		require.Equal(t, 2, found.Count)
+		require.Nil(t, found.SequenceNumber)
+		require.False(t, found.IsSlow())
+	})
+}

@@ -26,6 +26,8 @@ type env struct {
 	records *groups.Store    // members, assignments and controls
 	marks   runstate.Ticker  // stores the marks of all runs
 
+	lagDelays *lagDelays // what Options.Lag has asked for
+
 	// What the member reports.
 	log       *zap.Logger
 	meters    *meters
@@ -65,6 +67,8 @@ func newEnv(runCtx context.Context, m *Member, store *etcdstore.Store) *env {
 		meters:  &m.meters,
 		status:  &m.status,
 		runCtx:  runCtx,
+
+		lagDelays: newLagDelays(),
 	}
 
 	e.lifetime, e.endLifetime = context.WithCancel(context.Background())
