@@ -15,7 +15,7 @@ const callbackStopTimeout = time.Second
 
 // callback calls a user function other than the handler, such as the source, and converts a panic into an error. f must
 // use ctx. If f ignores the cancellation, callback keeps waiting while the member runs, so that hung calls do not pile
-// up. A member that is leaving waits only for callbackStopTimeout.
+// up, and Member.Alive fails. A member that is leaving waits only for callbackStopTimeout.
 func callback[T any](ctx context.Context, e *env, name string, f func() (T, error)) (T, error) {
 	defer e.timeCall(driver.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
 
@@ -26,6 +26,7 @@ func callback[T any](ctx context.Context, e *env, name string, f func() (T, erro
 	// This is not one of loop.goroutines, because Member.Run must not wait for a callback that never returns.
 	go func() {
 		defer close(returned)
+		defer e.status.hung.Watch(ctx, name)()
 
 		err = recoverPanic(name, func() (err error) {
 			result, err = f()
