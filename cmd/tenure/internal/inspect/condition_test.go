@@ -54,3 +54,56 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 		require.Contains(t, findings[1].Do, "raise Options.BufferBytes")
 	}
 }
+
+func TestCondition_SlowKeyIsNoFailure(t *testing.T) {
+	t.Parallel()
+	s := failingOn(groups.Failure{OwnerID: "b", Limit: groups.LimitSkew, Key: "m0"})
+
+	v := New(s)
+	require.Equal(t, "slow, all keys wait", v.Partitions[0].State)
+	require.Zero(t, v.Summary.Failing)
+	require.False(t, v.Partitions[0].NeedsAttention)
+
+	findings := v.Of(v.Partitions[0], time.Now())
+	require.Len(t, findings, 1)
+	require.Equal(t, Warning, findings[0].Severity)
+	require.Contains(t, findings[0].What, `partition 7 is holding back all keys for key "m0"`)
+
+	// Unlike a failure, it does not follow the partition to its next owner.
+	s.Ownerships["7"] = tenure.Ownership{OwnerID: "c"}
+	require.Empty(t, New(s).Partitions[0].Condition)
+}
+
+func TestCondition_UndecodableEventHasNoKey(t *testing.T) {
+	t.Parallel()
+	v := New(failingOn(groups.Failure{
+		OwnerID: "b", Count: 2, SequenceNumber: new(int64(42)), Limit: groups.LimitUndecodable,
+	}))
+
+	findings := v.Of(v.Partitions[0], time.Now())
+	require.Len(t, findings, 2)
+	require.Contains(t, findings[1].What, "holding back all keys for event 42")
+	require.Contains(t, findings[1].Do, "tenure event skip local/orders/billing 7 42")
+}
+
+func TestCondition_HandlerIgnoresItsContext(t *testing.T) {
+	t.Parallel()
+
+	// The call has exceeded the stall limit, and no other member can take the partition.
+	s := failingOn(groups.Failure{OwnerID: "b", Count: 1, Error: "stalled", Seconds: 50})
+	s.Members["b"] = groups.MemberRecord{OwnerID: "b", Overdue: []string{"7"}}
+	s.Assignments = assigned("b")
+	s.Planner.OwnerID = "b"
+
+	v := New(s)
+	require.Equal(t, "FAILING", v.Partitions[0].State)
+
+	// Neither a release nor a stall limit would help.
+	require.Equal(t, []Finding{{
+		Severity: Problem,
+		About:    "local/orders/billing",
+		What:     "partition 7 is failing: its handler ignores its canceled context: stalled",
+		Do: "No event is lost. It is not retried until that call returns. Restart b, as a liveness probe does after a " +
+			"minute, and make the handler respect its context.",
+	}}, v.Findings(v, time.Now()))
+}
