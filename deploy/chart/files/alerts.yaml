@@ -13,7 +13,7 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.instance }} is not ready in {{ $labels.group }}"
           description: >-
-            It has not joined the group, has no trusted lease, or its check or its handlers have failed since it
+            It has not joined the group, has no trusted lease, or its check or its handlers have not succeeded since it
             started. Its /readyz returns the reason. Run tenure doctor to check etcd.
       - alert: TenureCheckFails
         # A check that fails only now and then keeps the member unsteady.
@@ -94,7 +94,9 @@ groups:
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
           summary: "{{ $value }} handlers on {{ $labels.instance }} have not returned"
-          description: Their contexts are canceled, and their partitions may have other owners. Restart the process.
+          description: >-
+            Their contexts are canceled, and their partitions may have other owners. Restart the process, unless its
+            liveness probe does.
       - alert: TenureCheckpointsRejected
         expr: >-
           sum by (group, instance, outcome)
