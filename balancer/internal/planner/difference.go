@@ -28,6 +28,8 @@ func difference(s *state, w wanted) map[string]*groups.Assignment {
 		}
 
 		next := s.assignmentOf(assigned[i])
+		_, next.Drained = s.group.Controls.Drained[m.ID]
+
 		previous, wasPlanned := s.assignments[m.ID]
 		if wasPlanned && isSameAssignment(previous, next) {
 			continue

@@ -356,6 +356,9 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 		}
 	}
 
+	drained := moved("ann asked for it")
+	drained["a"].Drained = true
+
 	for name, test := range map[string]struct {
 		scene scene
 		want  changes
@@ -380,7 +383,7 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 		"but not if all checks fail": {
 			scene{members: "ab", owners: "ab", failing: "ab", lacks: on{"0": "a", "1": "a"}}, moved("the cause")},
 		"an operator's request comes first": {
-			scene{members: "ab", owners: "ab", failing: "a", drained: "a"}, moved("ann asked for it")},
+			scene{members: "ab", owners: "ab", failing: "a", drained: "a"}, drained},
 		"and so does a shutdown": {
 			scene{members: "ab", owners: "ab", failing: "a", leaving: "a"}, moved("the cause")},
 		"a partition may have no next owner": {
@@ -388,6 +391,7 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 			changes{"a": {
 				Partitions: []string{},
 				Losses:     handovers{{Reason: "no member accepts it", Partitions: []string{"0"}}},
+				Drained:    true,
 			}}},
 	} {
 		s := test.scene.state()

@@ -26,7 +26,8 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"PlannerRecord.Lock", "CheckpointState.Ledger", "CheckpointState.Forget", "CheckpointState.Reset",
 		"CheckpointState.Skips",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
-		"Assignment.HasNonMembers", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
+		"Assignment.HasNonMembers", "Assignment.Finished", "Assignment.Drained",
+		"Checkpoint.EmptyOffset", "MemberRecord.Command",
 		"Snapshot.GraceCommands", "Controls.Attempted",
 	}
 	var compare func(field string, all, public reflect.Value)
