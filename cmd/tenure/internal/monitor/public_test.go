@@ -27,7 +27,8 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"CheckpointState.Skips",
 		"CheckpointState.Blocked",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
-		"Assignment.HasNonMembers", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
+		"Assignment.HasNonMembers", "Assignment.Finished", "Assignment.Drained",
+		"Checkpoint.EmptyOffset", "MemberRecord.Command",
 		"Snapshot.GraceCommands", "Controls.Attempted",
 	}
 	var compare func(field string, all, public reflect.Value)
