@@ -117,16 +117,13 @@ func (l *eventLog) lose(events []*event) {
 // compact deletes some recent events, as Kafka's compaction does.
 func (l *eventLog) compact(s step) {
 	recent := l.events[max(0, len(l.events)-20):]
-	l.lose(filter(recent, func(e *event) bool { return !e.isUndecodable() && l.p.group.w.random.IntN(s.N+2) == 0 }))
+	l.lose(filter(recent, func(*event) bool { return l.p.group.w.random.IntN(s.N+2) == 0 }))
 }
 
 // mayLoseEvents reports whether the group can notice a change of the bounds. Nothing is promised otherwise.
 func (l *eventLog) mayLoseEvents() bool {
 	g := l.p.group
-	isBounded := g.spec.Program.Bounds || (l.program().Bounds && !g.w.deploying)
-
-	// An event that cannot be decoded blocks its partition for as long as it is buffered.
-	return isBounded && !slices.ContainsFunc(l.events, (*event).isUndecodable)
+	return g.spec.Program.Bounds || (l.program().Bounds && !g.w.deploying)
 }
 
 // expire drops all but the latest events.
@@ -341,12 +338,22 @@ func (r *reader) fetch(ctx context.Context, limit int) (found page, _ error) {
 	if end > r.after {
 		r.after = end
 		found.End = tenure.At(end)
-		r.run.highestRead = end
+		r.run.highestRead = max(end, r.run.highestReadIn(l.generation))
 		r.run.generation = l.generation
 		l.highestRead = max(l.highestRead, end)
 	}
 
 	return found, nil
+}
+
+// highestReadIn returns the highest number of a generation that the run has read. It reads some again after an event
+// that could not be decoded.
+func (r *run) highestReadIn(generation int) int64 {
+	if r.generation != generation {
+		return -1
+	}
+
+	return r.highestRead
 }
 
 // hang waits until the consumer gives up on the reader.
@@ -362,7 +369,10 @@ func (l *eventLog) pageSize() int { return cmp.Or(l.p.group.spec.Input.PageSize,
 
 func (r *reader) deliver(e *event) delivered {
 	one := delivered{Value: e, Key: e.key, Position: tenure.At(e.number), Size: e.size}
-	if e.isUndecodable() {
+
+	e.isUndecodable = e.poison.is(failUndecodable) && e.log.world().isActive(e.poison)
+	if e.isUndecodable {
+		e.failedReads++
 		one.Err = errFault
 		if e.isRejected {
 			one.Err = tenure.Permanent(errFault)

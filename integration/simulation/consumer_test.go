@@ -3,6 +3,7 @@ package simulation
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,7 +45,7 @@ type eventLog struct {
 	succeeded          map[tenure.Position]bool // without offsets
 
 	// When these have last happened, or 0. A partition may restart after a failure that is not a call's.
-	mayRestartAt, stalledAt, restoredAt, truncatedAt, pausedAt time.Duration
+	mayRestartAt, restoredAt, truncatedAt, pausedAt time.Duration
 
 	wasDisordered, mayReportExpiry bool
 
@@ -54,7 +55,7 @@ type eventLog struct {
 
 // run is what one delivery of one ownership has done.
 type run struct {
-	owned <-chan struct{} // closed when it ends; nil before its first call
+	owned <-chan struct{} // closed when it ends; nil before its first call, and with a StallLimit
 
 	reader       *reader // the latest one, or nil
 	stamp        *string // the generation that it has used so far, or nil
@@ -71,7 +72,10 @@ type run struct {
 	failing        map[*event]*eventCall // events that wait for a retry, and why
 	failuresInARow int                   // not counting batches that are split
 	skipsInARow    int
-	inheritsDelay  bool // The run has reported only a delay that an earlier one stored.
+	wasBlocked     bool // Its claim has found the checkpoint's field Blocked.
+
+	// The size of the latest failed batch with an event, if that must be split. A success lets batches grow again.
+	splits map[*event]int
 }
 
 // event is an event of the stream.
@@ -87,6 +91,10 @@ type event struct {
 
 	poison     *fault
 	isRejected bool // If it cannot be decoded, the error is permanent.
+
+	isUndecodable bool // in its latest read
+	failedReads   int
+	wasAlone      bool // in a call
 
 	fate fate
 }
@@ -130,19 +138,18 @@ const (
 	stateSkipped
 )
 
-func (e *event) String() string      { return fmt.Sprint(e.number, e.key) }
-func (e *event) isOwed() bool        { return e.state == statePending && e.fate == fateOwed }
-func (e *event) isUndecodable() bool { return e.poison.is(failUndecodable) }
+func (e *event) String() string { return fmt.Sprint(e.number, e.key) }
+func (e *event) isOwed() bool   { return e.state == statePending && e.fate == fateOwed }
 
 // awaitsRetry reports whether the event's owner may be right not to call it now.
 func (e *event) awaitsRetry() bool {
 	l := e.log
-	return l.currentRun().failing[e] != nil || l.world().now() < e.due || (e.isUndecodable() && e.state == statePending)
+	return l.currentRun().failing[e] != nil || l.world().now() < e.due || (e.isUndecodable && e.state == statePending)
 }
 
 // mustPrecede reports whether a later event has to wait for this one.
 func (e *event) mustPrecede(later *event, in program) bool {
-	return in.concurrency() == 1 || e.isUndecodable() || (e.key != "" && e.key == later.key)
+	return in.concurrency() == 1 || e.isUndecodable || (e.key != "" && e.key == later.key)
 }
 
 // eventCall is a call of a consumer's handler.
@@ -267,7 +274,7 @@ func (l *eventLog) program() program { return l.p.group.spec.Program.with(l.p.gr
 
 func (l *eventLog) runOf(token int64) *run {
 	if l.runs[token] == nil {
-		l.runs[token] = &run{highestRead: -1, failing: make(map[*event]*eventCall)}
+		l.runs[token] = &run{highestRead: -1, failing: make(map[*event]*eventCall), splits: make(map[*event]int)}
 	}
 
 	return l.runs[token]
@@ -356,9 +363,13 @@ func (c *eventCall) begin(all, fresh []delivered) (end func()) {
 	// The call may never return, so it counts as a failure until it does.
 	if c.isAlone() {
 		first.failures = append(first.failures, c)
+		first.wasAlone = true
 	}
 
-	r.owned = c.ctx.Done()
+	if c.by.options.StallLimit == 0 {
+		r.owned = c.ctx.Done()
+	}
+
 	r.calls = append(r.calls, c)
 	if c.isRetry {
 		r.retriedAt = c.began
@@ -419,6 +430,7 @@ func (c *eventCall) succeeded(all, fresh []delivered) {
 	l.skipsInARow = 0
 	c.run.skipsInARow = 0
 	c.run.failuresInARow = 0
+	clear(c.run.splits)
 	c.run.succeededAt = c.world().now()
 	c.by.hasSucceeded = true
 	c.by.mayHaveWorked = true
@@ -432,30 +444,43 @@ func (c *eventCall) interrupted() error {
 		return c.abandon()
 	}
 
+	// A transient error keeps its class, and any other result is unmarked.
+	err := c.abandon()
+	how := failError
+	if c.fault.is(failTransient) {
+		err = tenure.Transient(errFault)
+		how = failTransient
+	}
+
+	// If the call has met its own deadline in time, it is a failure like any other, and the run goes on.
+	w := c.world()
+	isPrompt := w.now() < c.began+c.by.options.StallLimit+stallGrace
+	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && isPrompt {
+		c.fault = &fault{how: how}
+		c.failed()
+	}
+
 	c.by.failed(c.p)
-	c.p.log.stalledAt = c.by.process.w.now()
-
-	// A call that stalls uses no attempt if it then promptly returns a transient error.
-	isPrompt := isClosed(c.ctx.Done()) && !c.by.process.suspended.overlap(c.began, c.world().now())
-	if c.fault.is(failTransient) && isPrompt {
-		c.excuse()
-		return tenure.Transient(errFault)
-	}
-
-	// Only the oldest call counts, so with several the model cannot tell.
-	isOnlyCall := c.isAlone() && c.by.program.concurrency() == 1 && c.token == c.p.token
-	if isOnlyCall && c.fault.is(failHang) {
-		c.countAttempt()
-	}
-
-	return c.abandon()
+	return err
 }
 
 func (c *eventCall) failed() {
 	w, r, how, first := c.by.process.w, c.run, c.fault.how, c.events[0]
 	c.by.failed(c.p)
 
-	// The batch is split.
+	// A batch of one key may stay whole after a transient error.
+	heads := filter(c.events, func(e *event) bool {
+		precedes := func(older *event) bool { return older.number < e.number && older.mustPrecede(e, c.by.program) }
+		return !slices.ContainsFunc(c.events, precedes)
+	})
+
+	if !c.isAlone() && (len(heads) > 1 || !how.isTransient()) {
+		for _, e := range c.events {
+			r.splits[e] = len(c.events)
+		}
+	}
+
+	// The halves are tried immediately.
 	if !c.isAlone() && !how.isTransient() {
 		return
 	}
@@ -466,19 +491,26 @@ func (c *eventCall) failed() {
 	}
 
 	r.failuresInARow++
-	for i, e := range c.events {
-		if slices.ContainsFunc(c.events[:i], func(older *event) bool { return older.mustPrecede(e, c.by.program) }) {
-			continue
+	for _, e := range heads {
+		// A split does not double the backoff, so the model counts only the failures of single events.
+		in := c.by.program
+		if r.failing[e] == nil {
+			e.backoff = 0
 		}
 
-		e.backoff = min(2*e.backoff, maxBackoff)
-		if r.failing[e] == nil {
-			e.backoff = c.by.program.retryDelay()
+		delay := in.retryDelay()
+		if c.isAlone() {
+			e.backoff = max(in.retryDelay(), min(2*e.backoff, maxBackoff))
+			delay = e.backoff
+		}
+
+		if !c.leadsToSkip() {
+			delay = min(delay, probeInterval)
 		}
 
 		r.failing[e] = c
 		e.failedAt = w.now()
-		e.retryAt = w.now() + e.backoff
+		e.retryAt = w.now() + delay
 		if how == failAfter {
 			c.delay(e)
 		}
@@ -492,6 +524,14 @@ func (c *eventCall) failed() {
 		first.isPermanent = first.isPermanent || how == failPermanent
 		c.countAttempt()
 	}
+}
+
+// probeInterval is how far an outage can shorten a backoff.
+const probeInterval = 8 * time.Second
+
+// leadsToSkip reports whether the call's error is of a class that counts toward a skip.
+func (c *eventCall) leadsToSkip() bool {
+	return c.fault.how == failPermanent || (c.by.program.SkipAfter > 0 && !c.fault.how.isTransient())
 }
 
 // maxStoredRetries is the number of failing events whose attempts and delays a checkpoint has.
@@ -554,7 +594,6 @@ func (m *member) onSkip(ctx context.Context, one delivered, _ error) error {
 	}
 
 	delete(r.failing, e)
-	m.mayHaveWorked = true
 	w.happened("skip", l.p)
 
 	return nil
@@ -583,6 +622,7 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 	switch kind, _, _ := strings.Cut(key, "/"); {
 	case kind == "checkpoint":
 		covered := filter(l.events, l.covers)
+		wasBlocked := l.checkpoint.State.Blocked
 		l.checkpoint, _, _ = record.DecodeCheckpoint([]byte(after))
 		l.ahead, _, _ = seqset.Decode(l.checkpoint.State.Ahead, record.NullableNumber(l.checkpoint.Position))
 
@@ -590,10 +630,11 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 		if l.checkpoint.OwnerID != operatorID && p.token > p.editedAt {
 			l.wasRewound(filter(covered, func(e *event) bool { return !l.covers(e) }))
 			l.checkCheckpoint()
+			l.onlyReadyOwnersSetBlocked(wasBlocked)
 		}
 
-	case kind == "condition" && after != "" && p.condition().Count == 0 && !p.condition().RetryAt.IsZero():
-		l.currentRun().inheritsDelay = true
+	case kind == "condition" && after != "":
+		l.namedEventsHaveFailedAlone()
 
 	case kind == "aside" && after == "":
 		l.skipRecordsStay(key, decode[groups.SkippedEvent](before))
@@ -718,8 +759,8 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 		}
 
 		// The documented limits at which all keys stop.
-		isFull := waiting+eventBytes(nil) > share || len(blocking) >= 2*cmp.Or(in.ReadAhead, 1000)
-		if len(blocking) > 0 && (isFull || e.isUndecodable()) {
+		isFull := waiting >= share || len(blocking) >= 2*cmp.Or(in.ReadAhead, 1000)
+		if len(blocking) > 0 && isFull {
 			break
 		}
 
@@ -754,18 +795,31 @@ func eventBytes(e *event) int {
 
 // isStuck reports whether an event will never succeed, and the program will not skip it either.
 func (l *eventLog) isStuck(e *event) bool {
-	if e.state != statePending || (!e.poison.isLasting() && !e.isUndecodable()) {
+	if e.state != statePending || !e.poison.isLasting() {
 		return false
 	}
 
 	in, how := l.program(), e.poison.how
 	limit := l.world().options.StallLimit.get()
 	stallsFirst := limit > 0 && e.poison.slow >= limit
-	isPermanent := (how == failPermanent && !stallsFirst) || (e.isUndecodable() && e.isRejected)
+	isPermanent := (how == failPermanent && !stallsFirst) || (how == failUndecodable && e.isRejected)
 	isSkippable := isPermanent || (in.SkipAfter > 0 && !how.isTransient())
 
 	// With concurrency, the count of consecutive skips is approximate, but it is never more than all skips.
 	return !isSkippable || l.skips >= in.maxSkips()
+}
+
+// lacksExcuse reports whether the partition has kept its consumer from being ready since the last tick: its run is new,
+// or it was not blocked before, and has read an event that no requested delay holds back.
+func (p *partition) lacksExcuse() bool {
+	l, w := p.log, p.group.w
+	r := l.currentRun()
+
+	due, _ := l.due(p.owner.program, func(e *event) bool { return e.due > 0 && e.state == statePending })
+	isRead := len(due) > 0 && due[0].number <= r.highestReadIn(l.generation)
+	hasWork := isRead && w.persists([2]any{r, due[0]}, 0, !r.wasBlocked)
+
+	return hasWork || w.now()-p.claimedAt < 4*time.Second
 }
 
 func (c *consumers) remaining(p *partition) (n int, isStuck bool) {

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// docs/design.md names each rule, and no other. A known failure can only excuse a rule that exists.
+// docs/design.md names each rule, and no other.
 func TestRules_MatchDesign(t *testing.T) {
 	t.Parallel()
 
@@ -32,10 +32,6 @@ func TestRules_MatchDesign(t *testing.T) {
 
 	rules := append(parseRules(t), processesEndCleanly)
 	require.ElementsMatch(t, rules, slices.Collect(maps.Keys(named)))
-
-	for _, known := range knownFailures() {
-		require.Subset(t, rules, known.rules, known.name)
-	}
 }
 
 // parseRules returns the functions that can report a violation.

@@ -159,6 +159,9 @@ func (c *call) abandon() error {
 	return context.Cause(c.ctx)
 }
 
+// stallGrace is how long a call may ignore its deadline before its partition restarts.
+const stallGrace = 5 * time.Second
+
 // hasStalled reports whether the call has taken as long as Options.StallLimit.
 func (c *call) hasStalled() bool {
 	limit := c.by.options.StallLimit
@@ -212,7 +215,12 @@ func (c *call) fail() error {
 
 	case failDeaf:
 		w.unsettle(f.until - w.now())
+		if aborts := c.began + c.by.options.StallLimit + stallGrace; c.by.options.StallLimit > 0 && f.until >= aborts {
+			c.p.abortedAt = max(c.p.abortedAt, aborts)
+		}
+
 		w.sleep(f.until - w.now())
+		c.hungCallsFailLiveness()
 		return nil
 
 	case failKill:

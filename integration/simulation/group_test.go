@@ -35,8 +35,6 @@ type group struct {
 	stated   map[string]groups.MemberRecord
 	assigned map[string][]string
 
-	unready *member // the one that violates membersBecomeReady
-
 	writtenAt  time.Duration
 	written    string // the latest key
 	reassigned int    // times since the planner's input has changed
@@ -83,8 +81,8 @@ type partition struct {
 	claimedAt        time.Duration
 	failedAt         time.Duration // the first failure since then, or 0
 
-	assignedAt time.Duration // when it last left an assignment
-	handover   *handover     // the latest one, or nil
+	abortedAt time.Duration // when a call that ignores its deadline has last ended its run, or will; or 0
+	handover  *handover     // the latest one, or nil
 
 	fence     int64 // Its destination rejects calls with a lower token.
 	takenAway spans // by an operator
@@ -273,7 +271,6 @@ func (g *group) assignmentChanged(name string, partitions []string) {
 
 	for _, id := range before {
 		if !slices.Contains(partitions, id) {
-			g.partition(id).assignedAt = g.w.now()
 			g.partition(id).movesHaveCause(name)
 			g.partition(id).runningPartsStay(name)
 		}
@@ -288,6 +285,10 @@ func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
 	p.token = kv.ModRevision
 	p.claimedAt = w.now()
 	p.failedAt = 0
+
+	if l := p.log; l != nil {
+		l.currentRun().wasBlocked = l.checkpoint.State.Blocked
+	}
 
 	switch {
 	case p.owner != nil:

@@ -108,6 +108,7 @@ func (r *recorded) newCaller(p *process, config *testmember.Config, env *testmem
 
 func (c caller) Run(ctx context.Context) error { return testmember.RunActor(ctx, c.config, c.env) }
 func (c caller) Ready() error                  { return nil }
+func (caller) Alive(context.Context) error     { return nil }
 
 func (r *recorded) record(m *member, name string, report testmember.Report) {
 	w := r.g.w

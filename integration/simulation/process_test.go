@@ -106,7 +106,7 @@ type member struct {
 	// For the rules about readiness.
 	hasFailed     bool // a call has
 	hasSucceeded  bool // a consumer's call has
-	mayHaveWorked bool // a call has succeeded, or a partition has gone for some seconds without a failure
+	mayHaveWorked bool // a call has succeeded, or all its partitions may have had an excuse
 
 	// Its check.
 	checks, checksRunning int
@@ -117,6 +117,7 @@ type member struct {
 type runner interface {
 	Run(ctx context.Context) error
 	Ready() error
+	Alive(ctx context.Context) error
 }
 
 func (m *member) String() string { return m.process.id }

@@ -20,6 +20,7 @@ func (c *eventCall) checkStart(all, fresh []delivered) {
 	c.callsAreLimited()
 	c.retriesLeaveCallsToOthers()
 	c.outagesSpaceRetries()
+	c.failedBatchesAreHalved()
 
 	for _, one := range all {
 		c.p.log.runsHaveOneGeneration(c.run, c.by, one.Position)
@@ -39,6 +40,7 @@ func (c *eventCall) checkStart(all, fresh []delivered) {
 			c.delaysAreKept(e)
 			c.retriesBackOff(e)
 			c.attemptsAreLimited(e)
+			c.attemptsAreNumbered(one)
 		}
 	}
 }
@@ -65,6 +67,7 @@ func (c *consumers) checkPeriodically() {
 		if p.isUndisturbed() && l.isMisplaced == 0 {
 			l.healthyKeysAreNotDelayed()
 			l.retriesAreTimely()
+			l.outagesAreProbed()
 			l.permanentErrorsSkip()
 			l.failuresAreReported()
 			l.reportedEventIsToBlame()
@@ -159,7 +162,8 @@ func (c *eventCall) delaysAreKept(e *event) {
 	}
 }
 
-// Within an ownership, retries wait for the RetryDelay, which doubles up to a minute.
+// Within an ownership, retries wait for the RetryDelay, which doubles up to a minute. An outage shortens it to 8 s, but
+// not for failures that lead to a skip.
 func (c *eventCall) retriesBackOff(e *event) {
 	if _, hasFailed := c.run.failing[e]; hasFailed && c.began < e.retryAt {
 		c.world().violatedf(c.p, "%v gets %v %v early", c.by, e, e.retryAt-c.began)
@@ -200,6 +204,30 @@ func (c *eventCall) outagesSpaceRetries() {
 	}
 }
 
+// In an outage, a partition makes a call every 8 s, if a key waits after a failure that neither leads to a skip nor has
+// requested a delay. So it catches up within 8 s of the end.
+func (l *eventLog) outagesAreProbed() {
+	w, r := l.world(), l.currentRun()
+	mayProbe := slices.ContainsFunc(l.events, func(e *event) bool {
+		c := r.failing[e]
+		return c != nil && e.isOwed() && !c.leadsToSkip() && c.fault.how != failAfter
+	})
+
+	isSilent := len(r.calls) == 0 && r.calledAt < w.now()-probeInterval && !l.mayBeRestarting()
+	if w.persists(r, 2*time.Second, mayProbe && r.isInOutage(l.p.owner.program) && isSilent) {
+		w.violatedf(l.p, "%v has made no call since %v", l.p.owner, r.calledAt)
+	}
+}
+
+// Until a call succeeds, the events of a failed batch come in calls of at most half its size.
+func (c *eventCall) failedBatchesAreHalved() {
+	for _, e := range c.events {
+		if size := c.run.splits[e]; size > 0 && len(c.events) > (size+1)/2 {
+			c.world().violatedf(c.p, "%v gets %v, after %v has failed in a batch of %d", c.by, c.events, e, size)
+		}
+	}
+}
+
 // A failing key does not delay the first call for an event of another key, unless a documented limit is reached or
 // first calls are busy. Nor does a delay that is over, or that an operator has ended.
 func (l *eventLog) healthyKeysAreNotDelayed() {
@@ -232,11 +260,7 @@ func (l *eventLog) mayBeRestarting() bool {
 	since := w.now() - maxBackoff - 5*time.Second
 	isRecent := func(at time.Duration) bool { return at > 0 && at > since }
 
-	// With Concurrency, one event that stalls is no reason to delay the others.
-	stallsAlone := p.owner.program.concurrency() > 1 && !w.hasFaultSince(p.owner.process.machine, since-time.Minute)
-	hasHungCall := p.owner.hasCallIn(p)
-
-	return isRecent(l.mayRestartAt) || (isRecent(l.stalledAt) && !stallsAlone) || hasHungCall || !w.reachesEtcd(since)
+	return isRecent(l.mayRestartAt) || isRecent(p.abortedAt) || p.owner.hasCallIn(p) || !w.reachesEtcd(since)
 }
 
 // isBlockedByLostEvent reports whether the owner still has events that the broker has lost, or has yet to notice that.
@@ -272,6 +296,21 @@ func (l *eventLog) reportedEventIsToBlame() {
 	}
 }
 
+// A report never names an event that has failed only together with others.
+func (l *eventLog) namedEventsHaveFailedAlone() {
+	if e := l.reportedEvent(); e != nil && e.isOwed() && !e.wasAlone && e.failedReads == 0 {
+		l.world().violatedf(l.p, "%v is reported as failing", e)
+	}
+}
+
+// Only an owner that is ready marks a checkpoint as blocked, so that broken processes cannot excuse each other.
+func (l *eventLog) onlyReadyOwnersSetBlocked(wasBlocked bool) {
+	isSet := l.checkpoint.State.Blocked && !wasBlocked && !l.currentRun().wasBlocked
+	if m := l.p.owner; isSet && m != nil && m.lacksProof() {
+		l.world().violatedf(l.p, "%v has set it: %v", m, m.runner.Ready())
+	}
+}
+
 // reportedEvent returns the event that the partition reports as failing, or nil if that is none of the stream's.
 func (l *eventLog) reportedEvent() *event {
 	report := l.p.condition()
@@ -284,10 +323,12 @@ func (l *eventLog) reportedEvent() *event {
 
 // Skips.
 
-// An event is skipped only after a permanent error, or after SkipAfter failures of its own that were not transient.
+// An event is skipped only after a permanent error, or after SkipAfter failed calls or reads of its own that were not
+// transient.
 func (e *event) goodEventsAreNotSkipped(by *member) {
 	limit := by.program.SkipAfter
-	isBad := e.isPermanent || e.isUndecodable() || (limit > 0 && len(e.failures) >= limit)
+	isRejected := e.isPermanent || (e.failedReads > 0 && e.isRejected)
+	isBad := isRejected || (limit > 0 && max(len(e.failures), e.failedReads) >= limit)
 	if !isBad && e.fate == fateOwed {
 		e.log.world().violatedf(e.log.p, "%v skips %v after %d failures", by, e, len(e.failures))
 	}
@@ -299,6 +340,15 @@ func (c *eventCall) attemptsAreLimited(e *event) {
 	e.attempts = slices.DeleteFunc(e.attempts, c.p.mayForgetMark)
 	if in.SkipAfter > 0 && len(e.attempts) >= in.SkipAfter && e.log.skips < in.maxSkips() {
 		c.world().violatedf(c.p, "%v gets %v after %d attempts", c.by, e, len(e.attempts))
+	}
+}
+
+// Event.Attempt follows the failures that must count, and exceeds none that may. After the first, an event is alone.
+func (c *eventCall) attemptsAreNumbered(one delivered) {
+	e := one.Value
+	isTooHigh := one.Attempt > len(e.failures)+1 && len(c.p.takenAway) == 0 && e.log.restoredAt == 0
+	if one.Attempt <= len(e.attempts) || isTooHigh || (one.Attempt > 1 && !c.isAlone()) {
+		c.world().violatedf(c.p, "%v gets %v as attempt %d, after %d failures", c.by, e, one.Attempt, len(e.failures))
 	}
 }
 

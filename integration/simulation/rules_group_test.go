@@ -25,6 +25,7 @@ func (g *group) checkPeriodically() {
 	for _, m := range g.liveMembers() {
 		m.failingMembersAreNotReady()
 		m.readinessNeedsCheck()
+		m.readinessOutlastsFailures()
 	}
 
 	// The remaining rules have time limits, which hold only while etcd and the network work.
@@ -85,11 +86,14 @@ func (p *partition) ownersNoticeForce(revision int64) {
 	}
 }
 
-// Neither a rebalance nor a shutdown cancels a call. Only a timeout does, or the loss of the partition.
+// Neither a rebalance nor a shutdown cancels a call. Only a timeout does, or the loss of the partition. The stall
+// limit of another call does only if that call ignores it.
 func (c *call) callsAreNotInterrupted() {
 	w, cause := c.world(), context.Cause(c.ctx)
 	mayBeLost := c.p.mayForget(outcome{c.by.process, c.began - aftermath}, w.now()-c.began+aftermath)
-	if cause != nil && !isTimeout(cause) && !mayBeLost {
+	isAborted := c.p.abortedAt >= c.began
+	isOwnTimeout := errors.Is(cause, balancer.ErrDrainTimeout) || (isTimeout(cause) && (c.hasStalled() || isAborted))
+	if cause != nil && !isOwnTimeout && !mayBeLost {
 		w.violatedf(c.p, "a call of %v is canceled: %v", c.by, cause)
 	}
 }
@@ -130,7 +134,7 @@ func (p *partition) unlistedPartitionsAreNotClaimed() {
 // A call that has stalled and ignores its context does not keep its partition from another member.
 func (p *partition) hungCallsLosePartition() {
 	isHung := slices.ContainsFunc(p.calls, func(c *call) bool { return p.isOwnedBy(c.by) && c.hasStalled() })
-	if w := p.group.w; w.persists(p, 10*time.Second+w.drainTimeout(), isHung && p.hasTaker()) {
+	if w := p.group.w; w.persists(p, stallGrace+10*time.Second+w.drainTimeout(), isHung && p.hasTaker()) {
 		w.violatedf(p, "%v keeps it: %v", p.owner, p.group)
 	}
 }
@@ -284,22 +288,59 @@ func (g *group) checkErrorsStayPrivate(key, value string) {
 
 // Readiness.
 
-// A member whose handlers have only failed is not ready, so that a bad release stops at its first pod. A handler also
-// counts as working after 5 s without a failure.
+// A member with partitions is ready only after a success or with an excuse, so that a bad release stops at its first
+// pod. The excuse of a plain handler is 5 s without a failure. A consumer needs one in all its partitions at once.
 func (m *member) failingMembersAreNotReady() {
 	w := m.process.w
-	for _, p := range m.owned() {
-		quietUntil := cmp.Or(p.failedAt, w.now())
-		m.mayHaveWorked = m.mayHaveWorked || quietUntil-p.claimedAt >= 3*time.Second
+	kept := filter(m.owned(), func(p *partition) bool { return slices.Contains(m.group.assigned[m.process.name], p.id) })
+
+	switch m.group.spec.Kind {
+	case kindPlain:
+		isQuiet := func(p *partition) bool { return cmp.Or(p.failedAt, w.now())-p.claimedAt >= 3*time.Second }
+		m.mayHaveWorked = m.mayHaveWorked || slices.ContainsFunc(m.owned(), isQuiet)
+	case kindConsumer:
+		m.mayHaveWorked = m.mayHaveWorked || (len(kept) > 0 && count(kept, (*partition).lacksExcuse) == 0)
+	default:
 	}
 
 	// If another client has taken a partition, its handler may still be running, which the model does not see.
 	m.mayHaveWorked = m.mayHaveWorked || m.process.unaware.overlap(w.now(), w.now())
 
-	isFailing := m.hasFailed && !m.mayHaveWorked && len(m.owned()) > 0
-	if w.persists(m, 2*time.Second, isFailing && m.runner.Ready() == nil) {
-		w.violatedf(m.owned()[0], "%v is ready", m)
+	if w.persists(m, 2*time.Second, !m.mayHaveWorked && len(kept) > 0 && m.runner.Ready() == nil) {
+		w.violatedf(kept[0], "%v is ready", m)
 	}
+}
+
+// Failures never make a consumer unready, once a call has succeeded. Only etcd and a shutdown do.
+func (m *member) readinessOutlastsFailures() {
+	if w := m.process.w; w.persists(m, tick, m.hasSucceeded && m.lacksProof()) {
+		w.violatedf(nil, "%v: %v", m, m.runner.Ready())
+	}
+}
+
+// lacksProof reports whether the member is unready because of its handlers.
+func (m *member) lacksProof() bool {
+	err := m.runner.Ready()
+	return err != nil && strings.Contains(err.Error(), "no handler has proved healthy")
+}
+
+// A process is not alive while a call is still running a minute after its run was aborted.
+func (c *call) hungCallsFailLiveness() {
+	p, w := c.by.process, c.world()
+	limit := c.by.options.StallLimit
+	isHung := limit > 0 && w.now()-c.began > limit+stallGrace+time.Minute+tick && c.by.group.spec.Kind != kindPlain
+	if isHung && c.by.isLive() && !p.suspended.overlap(c.began, w.now()) && c.by.alive() == nil {
+		w.violatedf(c.p, "%v is alive", c.by)
+	}
+}
+
+// alive returns the result of a liveness probe.
+func (m *member) alive() (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+
+	m.process.w.unlocked(func() { err = m.runner.Alive(ctx) })
+	return err
 }
 
 // A member is not ready before its check has passed.
@@ -344,17 +385,25 @@ func (p *partition) isStuck() bool {
 	return isStuck
 }
 
-// Each working member becomes ready, unless all that it could prove itself with is stuck.
+// Each working member becomes ready. A partition that is stuck prevents that only if it was not blocked before.
 func (g *group) membersBecomeReady() {
 	for _, m := range g.liveMembers() {
 		isExcused := func() bool {
-			stuck := count(m.owned(), (*partition).isStuck)
-			return !m.isLive() || m.isBroken() || (stuck > 0 && stuck == len(m.owned()))
+			blocksRollout := func(p *partition) bool { return p.isStuck() && (p.log == nil || !p.log.currentRun().wasBlocked) }
+			return !m.isLive() || m.isBroken() || slices.ContainsFunc(m.owned(), blocksRollout)
 		}
 
 		if !g.w.eventually(patience, func() bool { return m.runner.Ready() == nil || isExcused() }) {
-			g.unready = m
 			g.w.violatedf(g.partitions[0], "%v: %v: %v", m, m.runner.Ready(), g)
+		}
+	}
+}
+
+// No error fails a liveness probe, and a hung call no longer does once it has returned.
+func (g *group) membersStayAlive() {
+	for _, m := range g.liveMembers() {
+		if err := m.alive(); err != nil && m.isLive() && !m.hasCall() {
+			g.w.violatedf(nil, "%v: %v", m, err)
 		}
 	}
 }

@@ -95,7 +95,6 @@ type result struct {
 
 type violation struct {
 	Rule, Text string
-	Known      string `json:",omitzero"` // the name of a known failure
 }
 
 // simulate runs a scenario, and passes the result to end if it violates a rule. Call it in a bubble.
@@ -180,6 +179,7 @@ func (w *world) converge() {
 	for _, g := range w.groups {
 		g.membersBecomeReady()
 		g.failuresAreCleared()
+		g.membersStayAlive()
 	}
 
 	// The rules about fairness apply only to a fleet that has settled.
@@ -368,7 +368,6 @@ func (w *world) violatedf(p *partition, format string, args ...any) {
 	found := &violation{Rule: callingRule(), Text: fmt.Sprintf(format, args...)}
 	if p != nil {
 		found.Text = fmt.Sprintf("partition %v: %s", p, found.Text)
-		found.Known = knownCause(found.Rule, p)
 	}
 
 	w.tracef("VIOLATION of %s: %s", found.Rule, found.Text)
