@@ -41,6 +41,8 @@ type eventLog struct {
 	backups         []database
 	databaseChanges int
 
+	wasBlocked bool // The latest claim has found the checkpoint's field Blocked.
+
 	skips, skipsInARow int
 	succeeded          map[tenure.Position]bool // without offsets
 
@@ -72,7 +74,6 @@ type run struct {
 	failing        map[*event]*eventCall // events that wait for a retry, and why
 	failuresInARow int                   // not counting batches that are split
 	skipsInARow    int
-	wasBlocked     bool // Its claim has found the checkpoint's field Blocked.
 
 	// The size of the latest failed batch with an event, if that must be split. A success lets batches grow again.
 	splits map[*event]int
@@ -764,6 +765,10 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 			break
 		}
 
+		if e.isUndecodable && blocks(e) {
+			return all, true
+		}
+
 		switch {
 		case slices.ContainsFunc(blocking, func(older *event) bool { return older.mustPrecede(e, in) }):
 			waiting += eventBytes(e)
@@ -793,8 +798,22 @@ func eventBytes(e *event) int {
 	return e.size + overhead
 }
 
+func (c *eventCall) staysWholeForever() bool {
+	first := c.events[0]
+	isOfOtherKey := func(e *event) bool { return !first.mustPrecede(e, c.by.program) }
+	isCause := func(e *event) bool { return e.poison == c.fault }
+
+	return c.fault.is(failAfter) && c.fault.isLasting() && slices.ContainsFunc(c.events, isCause) &&
+		!slices.ContainsFunc(c.events[1:], isOfOtherKey)
+}
+
 // isStuck reports whether an event will never succeed, and the program will not skip it either.
 func (l *eventLog) isStuck(e *event) bool {
+	// A batch of one key stays whole after RetryAfter, so its good events wait too.
+	if c := l.currentRun().failing[e]; c != nil && e.state == statePending && c.staysWholeForever() {
+		return true
+	}
+
 	if e.state != statePending || !e.poison.isLasting() {
 		return false
 	}
@@ -817,7 +836,7 @@ func (p *partition) lacksExcuse() bool {
 
 	due, _ := l.due(p.owner.program, func(e *event) bool { return e.due > 0 && e.state == statePending })
 	isRead := len(due) > 0 && due[0].number <= r.highestReadIn(l.generation)
-	hasWork := isRead && w.persists([2]any{r, due[0]}, 0, !r.wasBlocked)
+	hasWork := isRead && w.persists([2]any{r, due[0]}, 0, !l.wasBlocked)
 
 	return hasWork || w.now()-p.claimedAt < 4*time.Second
 }

@@ -287,7 +287,7 @@ func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
 	p.failedAt = 0
 
 	if l := p.log; l != nil {
-		l.currentRun().wasBlocked = l.checkpoint.State.Blocked
+		l.wasBlocked = l.checkpoint.State.Blocked
 	}
 
 	switch {

@@ -305,7 +305,7 @@ func (l *eventLog) namedEventsHaveFailedAlone() {
 
 // Only an owner that is ready marks a checkpoint as blocked, so that broken processes cannot excuse each other.
 func (l *eventLog) onlyReadyOwnersSetBlocked(wasBlocked bool) {
-	isSet := l.checkpoint.State.Blocked && !wasBlocked && !l.currentRun().wasBlocked
+	isSet := l.checkpoint.State.Blocked && !wasBlocked && !l.wasBlocked
 	if m := l.p.owner; isSet && m != nil && m.lacksProof() {
 		l.world().violatedf(l.p, "%v has set it: %v", m, m.runner.Ready())
 	}
@@ -347,7 +347,8 @@ func (c *eventCall) attemptsAreLimited(e *event) {
 func (c *eventCall) attemptsAreNumbered(one delivered) {
 	e := one.Value
 	isTooHigh := one.Attempt > len(e.failures)+1 && len(c.p.takenAway) == 0 && e.log.restoredAt == 0
-	if one.Attempt <= len(e.attempts) || isTooHigh || (one.Attempt > 1 && !c.isAlone()) {
+	isTooLow := one.Attempt <= min(len(e.attempts), c.by.program.SkipAfter-1)
+	if isTooLow || isTooHigh || (one.Attempt > 1 && !c.isAlone()) {
 		c.world().violatedf(c.p, "%v gets %v as attempt %d, after %d failures", c.by, e, one.Attempt, len(e.failures))
 	}
 }

@@ -389,14 +389,18 @@ func (p *partition) isStuck() bool {
 func (g *group) membersBecomeReady() {
 	for _, m := range g.liveMembers() {
 		isExcused := func() bool {
-			blocksRollout := func(p *partition) bool { return p.isStuck() && (p.log == nil || !p.log.currentRun().wasBlocked) }
-			return !m.isLive() || m.isBroken() || slices.ContainsFunc(m.owned(), blocksRollout)
+			return !m.isLive() || m.isBroken() || slices.ContainsFunc(m.owned(), (*partition).blocksRollout)
 		}
 
 		if !g.w.eventually(patience, func() bool { return m.runner.Ready() == nil || isExcused() }) {
 			g.w.violatedf(g.partitions[0], "%v: %v: %v", m, m.runner.Ready(), g)
 		}
 	}
+}
+
+func (p *partition) blocksRollout() bool {
+	isStillBlocked := p.log != nil && p.log.wasBlocked && p.log.checkpoint.State.Blocked
+	return p.isStuck() && !isStillBlocked
 }
 
 // No error fails a liveness probe, and a hung call no longer does once it has returned.
