@@ -284,7 +284,7 @@ func TestReady_DelayIsNoExcuseAfterAnotherFailure(t *testing.T) {
 			}
 		}))
 
-		f.await("both parts have failed", func(s *groups.Snapshot) bool { return len(s.Failures) == 2 })
+		f.await("part 1 waits", func(s *groups.Snapshot) bool { return s.Failures["1"].Count > 0 })
 		synctest.Wait()
 		require.Error(t, p.Ready())
 	})
