@@ -26,9 +26,9 @@ func (w *world) requireNeverReady(p *process) {
 	}
 }
 
-func polling(fetch func(ctx context.Context) error) consumer.Stream[int64] {
-	return consumer.Poll(onePartition(), time.Second, func(ctx context.Context, _ string, _ tenure.Position) (page, error) {
-		return page{}, fetch(ctx)
+func polling(fetch func() error) consumer.Stream[int64] {
+	return consumer.Poll(onePartition(), time.Second, func(context.Context, string, tenure.Position) (page, error) {
+		return page{}, fetch()
 	})
 }
 
@@ -50,9 +50,10 @@ func TestReady_NotIfNothingCanBeProcessed(t *testing.T) {
 		return errBroken
 	}
 
-	oneIdle := stream{ids: []string{"0", "1"}, open: func(ctx context.Context, id string, at tenure.Position) (reader, error) {
+	oneIdle := stream{ids: []string{"0", "1"}}
+	oneIdle.open = func(ctx context.Context, id string, at tenure.Position) (reader, error) {
 		return backlog(map[string]int64{"0": 50}[id]).open(ctx, id, at)
-	}}
+	}
 
 	for name, start := range map[string]func(w *world) *process{
 		"one partition is idle": func(w *world) *process {
@@ -66,7 +67,7 @@ func TestReady_NotIfNothingCanBeProcessed(t *testing.T) {
 			return w.start(backlog(50), h, options{})
 		},
 		"fetches time out": func(w *world) *process {
-			return w.start(polling(func(context.Context) error { return failsAfter(10 * time.Second) }), w.each(nil), options{})
+			return w.start(polling(func() error { return failsAfter(10 * time.Second) }), w.each(nil), options{})
 		},
 		"the reader hangs before a backlog": func(w *world) *process {
 			return w.start(withBounds(backlog(0), "", 49), w.each(nil), options{})
@@ -92,7 +93,7 @@ func TestReady_IfThereIsNothingToDo(t *testing.T) {
 		stream consumer.Stream[int64]
 		after  time.Duration
 	}{
-		"a poll finds nothing":       {polling(func(context.Context) error { return nil }), 5 * time.Second},
+		"a poll finds nothing":       {polling(func() error { return nil }), 5 * time.Second},
 		"the position is at the end": {withBounds(backlog(0), "", -1), 5 * time.Second},
 		"a read waits":               {backlog(0), 30 * time.Second},
 		"the only event is skipped":  {backlog(1), 30 * time.Second},
@@ -157,7 +158,7 @@ func TestReady_BrokenProcessesDoNotExcuseEachOther(t *testing.T) {
 func TestReady_OutlastsOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var isDown atomic.Bool
-		p := w.start(polling(func(context.Context) error {
+		p := w.start(polling(func() error {
 			if isDown.Load() {
 				return errBroken
 			}

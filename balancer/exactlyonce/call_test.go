@@ -205,6 +205,21 @@ func TestStallLimit_LateStepIsRolledBack(t *testing.T) {
 	})
 }
 
+// A job that retried such a step forever would never tell its operator.
+func TestStallLimit_InterruptedStepIsAttempt(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newJob(t, c)
+		part := w.openPart(func(ctx context.Context, do execute, _ job.Part, _ *int) (bool, error) {
+			return false, do(ctx, `select pg_sleep(60)`)
+		})
+		w.limit(part)
+
+		_, _, err := part.Step(patiently(t))
+		require.ErrorIs(t, err, balancer.ErrStalled)
+		requireClass(t, retry.Counted, err)
+	})
+}
+
 func TestStallLimit_ContextStillChecksTrust(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])

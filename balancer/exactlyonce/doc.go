@@ -34,8 +34,8 @@
 //
 // StallLimit is the deadline of each transaction, from the moment it has its connection. A function that returns later
 // is rolled back, and fails with balancer.ErrStalled even if it returns nil. The rules below apply to its error, so a
-// statement that the deadline interrupts is transient. The wait for a connection or a takeover may last a minute, or
-// StallLimit if that is longer, and then fails with a transient error.
+// statement that the deadline interrupts is transient, except in [Steps]. The wait for a connection or a takeover may
+// last a minute, or StallLimit if that is longer, and then fails with a transient error.
 //
 // # Errors
 //

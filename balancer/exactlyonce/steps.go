@@ -25,7 +25,8 @@ import (
 // survive a JSON round trip, such as a struct with unexported fields. A [time.Time] is allowed, as C or as a named
 // field.
 //
-// Unlike with [Events], a syntax error or a missing column (SQLSTATE 42601, 42703) counts as an attempt.
+// Unlike with [Events], a syntax error or a missing column (SQLSTATE 42601, 42703) counts as an attempt, and so
+// does a statement that StallLimit interrupts.
 //
 // A permanently failed part is retried from its committed cursor, by a run that starts after the job has ended or by
 // "tenure partition retry".

@@ -301,6 +301,8 @@ func (m *member) failingMembersAreNotReady() {
 	case kindConsumer:
 		m.mayHaveWorked = m.mayHaveWorked || (len(kept) > 0 && count(kept, (*partition).lacksExcuse) == 0)
 	default:
+		isDelayed := func(p *partition) bool { return p.part.due > p.claimedAt }
+		m.mayHaveWorked = m.mayHaveWorked || slices.ContainsFunc(m.owned(), isDelayed)
 	}
 
 	// If another client has taken a partition, its handler may still be running, which the model does not see.
@@ -374,8 +376,14 @@ func (g *group) groupsCatchUp() {
 	}
 }
 
-// makesWayFor reports whether a part of a job is waiting for others, which are being worked on.
+// makesWayFor reports whether a part of a job is waiting for others, which are being worked on, or an event for first
+// calls that are slow to fail.
 func (g *group) makesWayFor(p *partition) bool {
+	if p.log != nil {
+		isSlow := func(c *eventCall) bool { return !c.isRetry && c.fault != nil }
+		return slices.ContainsFunc(p.log.currentRun().calls, isSlow)
+	}
+
 	isWorking := func(other *partition) bool { return len(other.calls) > 0 && other.calls[0].fault == nil }
 	return g.spec.Kind == kindJob && len(p.calls) == 0 && slices.ContainsFunc(g.partitions, isWorking)
 }
