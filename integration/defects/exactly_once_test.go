@@ -19,7 +19,7 @@ func exactlyOnce() []Defect {
 			`"22", "23",`, `"22",`,
 		), Finder{recorder, "TestErrors_ClassDependsOnlyOnError"}},
 		{"A failure of the record's own statement counts against the part", in("errors.go",
-			`!isStated && isMistakeInSQL`, `(isStated || true) && isMistakeInSQL`,
+			`!isStated && (isMistakeInSQL`, `(isStated || true) && (isMistakeInSQL`,
 		), Finder{recorder, "TestSteps_MistakesInSQLCount"}},
 		{"A job retries a missing column forever", in("steps.go",
 			`l.part.Logger(), causeInJob,`, `l.part.Logger(), causeOf,`,

@@ -10,7 +10,6 @@
 //	rules_consumer_test.go   events, checkpoints, failures, skips and ledgers
 //	rules_job_test.go        parts, steps and attempts
 //	rules_plain_test.go      trust, fences and linearizability
-//	known_test.go            the cases in which Tenure does not keep a rule yet
 //
 // # How it works
 //

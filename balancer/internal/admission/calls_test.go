@@ -205,8 +205,9 @@ func (l *load) work(partition string) {
 		return
 	}
 
-	// The claims of all partitions have just filled the run queue. They are other work too, but they are over.
-	if l.peak == 0 {
+	// The claims of all partitions have just filled the run queue. They are other work too, but they are over. Under the
+	// race detector, the member's own goroutines are so slow that they can raise the tolerance again at any time.
+	if l.peak == 0 || testkit.UnderRace {
 		admission.Reset()
 	}
 
@@ -228,7 +229,7 @@ func runBusy(t *testing.T, k kind, partitions, calls int) {
 	l := &load{partitions: partitions, calls: calls, seen: make(map[string]bool)}
 	p := newProgram(t, partitions, l.work)
 
-	// The race detector slows the member's own goroutines down, which can raise the gate's tolerance.
+	// The race detector slows the renewals down.
 	if testkit.UnderRace {
 		p.options.LeaseTTL = time.Minute
 	}
