@@ -15,31 +15,50 @@ const (
 
 	// idleAfter is how long a Read must wait before a stream without bounds is assumed to have no events.
 	idleAfter = 30 * time.Second
+
+	// blockingFailures is how often an event must fail to block its partition. On a busy partition, some retry is nearly
+	// always pending, and if that counted, any successor would have an excuse.
+	blockingFailures = 3
 )
 
 // readinessState is what a delivery knows about its excuses. delivery.mu guards it.
 type readinessState struct {
-	quietAt    time.Time // before this, there is no excuse
-	caughtUpAt time.Time // from when the stream counts as having no further events; zero if it has some
+	// Before quietAt there is no excuse, and what the stream has said by then does not count.
+	quietAt time.Time
+
+	caughtUpAt time.Time // when the stream last had no further events; zero if it has had some since
+	idleAt     time.Time // when the Read in progress will count as that; zero if there is none, or the bounds can tell
 
 	isBlocked  bool // see [tenure.CheckpointState].Blocked
 	hasMovedOn bool // an event was handled or skipped
 }
 
-// setCaughtUp records whether the reader is at the end of the stream, or will count as that after a delay. Any
-// goroutine may call it.
-func (d *delivery[T]) setCaughtUp(isCaughtUp bool, delay time.Duration) {
+// setCaughtUp records whether a page or the bounds have shown the reader at the end of the stream. Any goroutine may
+// call it.
+func (d *delivery[T]) setCaughtUp(isCaughtUp bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	state := &d.readiness
-	at := time.Now().Add(delay)
+	d.readiness.caughtUpAt = time.Time{}
+	if isCaughtUp {
+		d.readiness.caughtUpAt = time.Now()
+	}
 
-	switch {
-	case !isCaughtUp:
-		state.caughtUpAt = time.Time{}
-	case state.caughtUpAt.IsZero() || at.Before(state.caughtUpAt):
-		state.caughtUpAt = at
+	d.readinessChanged()
+}
+
+// setIdleAt records when the Read that begins will count as idle, or zero when it has returned.
+func (d *delivery[T]) setIdleAt(at time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.readiness.idleAt = at
+	d.readinessChanged()
+}
+
+// readinessChanged wakes the loop, unless it has no use for the change. The caller holds d.mu.
+func (d *delivery[T]) readinessChanged() {
+	if d.readiness.isBlocked || !d.run.HasBeenReady() {
 		signal(d.changed)
 	}
 }
@@ -49,17 +68,17 @@ func (d *delivery[T]) streamFailed() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	d.readiness.caughtUpAt = time.Time{}
 	d.readiness.quietAt = time.Now().Add(quietAfterFailure)
-	signal(d.changed)
+	d.readinessChanged()
 }
 
 // isIdle reports whether the partition provably has nothing to do. The caller holds d.mu.
 func (d *delivery[T]) isIdle(now time.Time) bool {
-	events, _ := d.schedule.Usage()
-	at := d.readiness.caughtUpAt
-	isCaughtUp := !at.IsZero() && !now.Before(at)
+	state := &d.readiness
+	hasWaited := !state.idleAt.IsZero() && !now.Before(state.idleAt)
+	isCaughtUp := hasWaited || !state.caughtUpAt.Before(state.quietAt)
 
+	events, _ := d.schedule.Usage()
 	return isCaughtUp && events == 0 && d.undecodable == nil
 }
 
@@ -68,10 +87,15 @@ func (d *delivery[T]) updateBlocked(now time.Time) bool {
 	state := &d.readiness
 	was := state.isBlocked
 
+	failures := d.schedule.MostFailures()
+	if d.undecodable != nil {
+		failures = max(failures, d.undecodable.report.Failures)
+	}
+
 	switch {
-	case d.schedule.IsFailing() || (d.undecodable != nil && d.undecodable.report.Failures > 0):
+	case failures > 0:
 		// If any owner could set it, the processes of a broken version would excuse each other.
-		state.isBlocked = was || d.run.HasBeenReady()
+		state.isBlocked = was || (failures >= blockingFailures && d.run.HasBeenReady())
 	case state.hasMovedOn || d.isIdle(now):
 		// Until then, the event that has blocked an earlier owner may still be on its way.
 		state.isBlocked = false
@@ -86,5 +110,5 @@ func (d *delivery[T]) isExcused(now time.Time) bool {
 		return false
 	}
 
-	return d.readiness.isBlocked || d.isIdle(now) || d.schedule.IsDelayed(now)
+	return d.readiness.isBlocked || d.isIdle(now) || (d.undecodable == nil && d.schedule.IsDelayed(now))
 }

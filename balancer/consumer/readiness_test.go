@@ -42,6 +42,17 @@ func trickle() consumer.Stream[int64] {
 	return events.stream()
 }
 
+// fillingUp states bounds that are empty at first, and gain an event every second.
+func fillingUp(s consumer.Stream[int64]) stating {
+	began := time.Now()
+	bounds := func(context.Context, string) (consumer.Bounds, error) {
+		last := int64(time.Since(began)/time.Second) - 1
+		return consumer.Bounds{Earliest: tenure.Earliest(), Latest: tenure.At(last)}, nil
+	}
+
+	return stating{s, func(source *consumer.Source) { source.Bounds = bounds }}
+}
+
 func TestReady_NotIfNothingCanBeProcessed(t *testing.T) {
 	t.Parallel()
 
@@ -72,6 +83,9 @@ func TestReady_NotIfNothingCanBeProcessed(t *testing.T) {
 		"the reader hangs before a backlog": func(w *world) *process {
 			return w.start(withBounds(backlog(0), "", 49), w.each(nil), options{})
 		},
+		"the reader hangs after a handover": func(w *world) *process {
+			return w.start(fillingUp(backlog(0)), w.each(nil), options{})
+		},
 		"nothing can be decoded": func(w *world) *process {
 			return w.start(backlog(50, func(e *event) { e.Err = errBroken }), w.each(nil), options{})
 		},
@@ -89,14 +103,19 @@ func TestReady_NotIfNothingCanBeProcessed(t *testing.T) {
 func TestReady_IfThereIsNothingToDo(t *testing.T) {
 	t.Parallel()
 
+	startsInOpen := stating{withBounds(pages(), "", 49), func(source *consumer.Source) {
+		source.Start = func(string) consumer.Start { return consumer.StartInOpen }
+	}}
+
 	for name, test := range map[string]struct {
 		stream consumer.Stream[int64]
 		after  time.Duration
 	}{
-		"a poll finds nothing":       {polling(func() error { return nil }), 5 * time.Second},
-		"the position is at the end": {withBounds(backlog(0), "", -1), 5 * time.Second},
-		"a read waits":               {backlog(0), 30 * time.Second},
-		"the only event is skipped":  {backlog(1), 30 * time.Second},
+		"a poll finds nothing":        {polling(func() error { return nil }), 5 * time.Second},
+		"the position is at the end":  {withBounds(backlog(0), "", -1), 5 * time.Second},
+		"a read waits":                {backlog(0), 30 * time.Second},
+		"it waits without a position": {startsInOpen, 30 * time.Second},
+		"the only event is skipped":   {backlog(1), 30 * time.Second},
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
 			p := w.start(test.stream, w.each(alwaysFails), options{SkipAfter: 1})
@@ -126,7 +145,7 @@ func TestReady_PoisonEventBlocksNoRollout(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// The old version has worked, and is now blocked.
 		old := w.start(backlog(10), w.each(failsAt(errBroken, 5)), options{})
-		w.awaitHandled(5)
+		w.await("the partition is blocked", func() bool { return len(w.logged("event failed")) >= 3 })
 		require.NoError(t, old.stop())
 
 		// Its successors fail on the same event, and pass that on.
@@ -142,6 +161,17 @@ func TestReady_PoisonEventBlocksNoRollout(t *testing.T) {
 		require.NoError(t, fixed.stop())
 
 		w.requireNeverReady(w.start(backlog(20), w.each(alwaysFails), options{}))
+	})
+}
+
+func TestReady_PendingRetryExcusesNoSuccessor(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The old version hands over while one event waits for its first retry.
+		old := w.start(backlog(10), w.each(failsAt(errBroken, 5)), options{})
+		w.await("the event has failed", func() bool { return len(w.logged("event failed")) > 0 })
+		require.NoError(t, old.stop())
+
+		w.requireNeverReady(w.start(backlog(10), w.each(alwaysFails), options{}))
 	})
 }
 

@@ -276,6 +276,39 @@ func TestSlowKey_HoldsBackNoOther(t *testing.T) {
 	})
 }
 
+// 15 slow keys leave one of 16 calls idle, and their shares leave little of ReadAhead.
+func TestSlowKey_LeavesLastCallToOthers(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		lastIsOther := func(e *event) { e.Key = strconv.FormatInt(e.Value%15+e.Value/5000*100, 10) }
+		w.start(backlog(5001, lastIsOther, func(*event) { pass(100 * time.Microsecond) }), w.each(takes(time.Second)),
+			options{Concurrency: 16})
+
+		took := w.await("the last event is handled", func() bool { return slices.Contains(w.handled(), 5000) })
+		require.Less(t, took, 10*time.Second)
+		require.Empty(t, w.logged(allKeysWait))
+	})
+}
+
+func TestSlowKey_ReportOutlastsSingleFailures(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// Every 50th event has no key, and fails once.
+		s := backlog(1e6, func(e *event) { e.Key = map[bool]string{true: "slow"}[e.Value%50 != 0] })
+
+		var failed sync.Map
+		w.start(s, w.each(func(n int64) error {
+			pass(100 * time.Millisecond)
+			if _, isRetry := failed.LoadOrStore(n, true); n%50 == 0 && !isRetry {
+				return tenure.Transient(errBroken)
+			}
+
+			return nil
+		}), options{Concurrency: 4, BufferBytes: 4 << 20})
+
+		pass(5 * time.Minute)
+		require.Len(t, w.logged(allKeysWait), 1)
+	})
+}
+
 func TestSlowKey_LimitIsPublished(t *testing.T) {
 	t.Parallel()
 

@@ -114,6 +114,17 @@ func (f *filler[T]) pass(ctx context.Context, e Event[T], end tenure.Position) e
 	return f.add(nil, e.Position)
 }
 
+// forgetUndecodable ends the report of an event that the stream no longer has.
+func (d *delivery[T]) forgetUndecodable() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.undecodable != nil {
+		d.undecodable = nil
+		signal(d.changed)
+	}
+}
+
 // isUndecodableDue reports whether the filler is waiting for [delivery.undecodableFailed]. Without concurrency, the
 // checkpoint has no list, and can cover an event only after all earlier ones. The caller holds d.mu.
 func (d *delivery[T]) isUndecodableDue() bool {
@@ -173,11 +184,8 @@ func (d *delivery[T]) undecodableFailed() error {
 	_, wait := d.schedule.Delays(retry.WithClass(cause, class, delay), failures)
 	rereadAt := time.Now().Add(wait)
 
+	// The report has no RetryAt: the delay is not in the checkpoint, so "tenure partition retry" could not end it.
 	u.report = driver.FailureReport{Failures: failures, Err: cause, Event: event.Position}
-	if delay > 0 {
-		u.report.RetryAt = rereadAt
-	}
-
 	if d.options.Concurrency > 1 {
 		u.report.Limit = groups.LimitUndecodable
 	}

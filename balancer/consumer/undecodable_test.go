@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/seqset"
 )
@@ -87,5 +88,36 @@ func TestUndecodable_FirstEventIsNotLostByReopening(t *testing.T) {
 
 		w.await("the last event is handled", func() bool { return slices.Contains(w.handled(), 29) })
 		require.Equal(t, upTo(30)[10:], w.handled())
+	})
+}
+
+func TestUndecodable_IsReadAgainAlone(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var read atomic.Int64
+		w.start(backlog(5000, undecodableAt(errBroken, 5), func(*event) { read.Add(1) }), w.each(nil), options{})
+
+		// After the first page, there is one event every 8 s.
+		pass(10 * time.Minute)
+		require.Less(t, read.Load(), int64(1100))
+	})
+}
+
+func TestUndecodable_ReportEndsWhenEventIsDeleted(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var isDeleted atomic.Bool
+		w.start(consumer.Poll(onePartition(), time.Second, func(context.Context, string, tenure.Position) (page, error) {
+			if isDeleted.Load() {
+				return page{}, nil
+			}
+
+			return page{Events: []event{{Position: tenure.At(0), Err: errBroken}}}, nil
+		}), w.each(nil), options{})
+
+		records := w.operator()
+		w.await("the event is named", func() bool { return w.named(records) != nil })
+
+		// No further event arrives.
+		isDeleted.Store(true)
+		w.await("nothing is failing", func() bool { return len(w.snapshot(records).Failures) == 0 })
 	})
 }

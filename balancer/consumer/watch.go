@@ -59,7 +59,7 @@ func (f *filler[T]) checkBounds(ctx context.Context) (bounds Bounds, after tenur
 
 	// The events up to Earliest have expired, so they are nothing to do either.
 	last := max(after.SequenceNumber(), bounds.Earliest.SequenceNumber())
-	d.setCaughtUp(last >= bounds.Latest.SequenceNumber(), 0)
+	d.setCaughtUp(last >= bounds.Latest.SequenceNumber())
 
 	return bounds, after, nil
 }
@@ -145,13 +145,24 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 	var behindSince time.Time
 	var requested time.Duration // by the last error
 
-	for retry.Sleep(ctx, max(boundsInterval, requested)) == nil {
+	for {
+		// Until the member is ready, the bounds may be its only proof that the partition is idle.
+		isReady := f.delivery.run.HasBeenReady()
+		interval := boundsInterval
+		if !isReady {
+			interval = settleTime
+		}
+
+		if err := retry.Sleep(ctx, max(interval, requested)); err != nil {
+			return err
+		}
+
 		call := f.call.Load()
 		isWaiting := call != nil && call == previous
 		previous = call
 
 		// An event hub needs no request while its events flow: its reader notices all that can happen to it.
-		if f.neverTruncated && f.source.ChecksGeneration && !isWaiting {
+		if f.neverTruncated && f.source.ChecksGeneration && !isWaiting && isReady {
 			continue
 		}
 
@@ -183,6 +194,4 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 			call.cancel(fmt.Errorf("%w after %v for %v: %w", errBlocked, after, call.limit, evidence))
 		}
 	}
-
-	return ctx.Err()
 }

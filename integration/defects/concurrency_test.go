@@ -90,7 +90,7 @@ func concurrency() []Defect {
 			`isCaughtUp && events == 0`, `isCaughtUp && events >= 0`,
 		), Finder{consumer, "TestReady_NotIfNothingCanBeProcessed"}},
 		{"Broken processes excuse each other", delivery("readiness.go",
-			`was || d.run.HasBeenReady()`, `true`,
+			` && d.run.HasBeenReady())`, `)`,
 		), Finder{consumer, "TestReady_BrokenProcessesDoNotExcuseEachOther"}},
 		{"A call counts although it was interrupted", delivery("call.go",
 			`		case isInterrupted:`, `		case isInterrupted && false:`,

@@ -456,7 +456,7 @@ func (c *eventCall) interrupted() error {
 	// If the call has met its own deadline in time, it is a failure like any other, and the run goes on.
 	w := c.world()
 	isPrompt := w.now() < c.began+c.by.options.StallLimit+stallGrace
-	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && isPrompt {
+	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && isPrompt && c.token == c.p.token {
 		c.fault = &fault{how: how}
 		c.failed()
 	}
@@ -770,6 +770,9 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 		}
 
 		switch {
+		case e.isUndecodable && e.isOwed() && in.concurrency() > 1:
+			// Its key is unknown, so it waits for none.
+			all = append(all, e)
 		case slices.ContainsFunc(blocking, func(older *event) bool { return older.mustPrecede(e, in) }):
 			waiting += eventBytes(e)
 		case blocks(e):
@@ -834,7 +837,7 @@ func (p *partition) lacksExcuse() bool {
 	l, w := p.log, p.group.w
 	r := l.currentRun()
 
-	due, _ := l.due(p.owner.program, func(e *event) bool { return e.due > 0 && e.state == statePending })
+	due, _ := l.due(p.owner.program, func(e *event) bool { return e.due > 0 })
 	isRead := len(due) > 0 && due[0].number <= r.highestReadIn(l.generation)
 	hasWork := isRead && w.persists([2]any{r, due[0]}, 0, !l.wasBlocked)
 

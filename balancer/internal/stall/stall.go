@@ -42,11 +42,32 @@ func Call(ctx context.Context, limit time.Duration, overdue func(), f func(ctx c
 	limited, cancel := context.WithTimeoutCause(ctx, limit, ErrStalled)
 	defer cancel()
 
-	// The grace counts from the cancellation. If the process is suspended for longer than both, f still gets all of it.
-	defer After(limited, Grace, overdue)()
+	// A call that ctx has canceled is not to blame, however long it takes.
+	isLate := func() bool { return errors.Is(context.Cause(limited), ErrStalled) }
+
+	// The grace has a timer of its own. If the process is suspended for longer than both, f still gets all of it. [After]
+	// would do the same, but doubles the cost of each call.
+	returned := make(chan struct{})
+	watchdog := time.AfterFunc(limit, func() {
+		select {
+		case <-returned:
+		case <-time.After(Grace):
+			if isLate() {
+				overdue()
+			}
+
+			<-returned
+		}
+	})
+
+	defer func() {
+		if !watchdog.Stop() {
+			returned <- struct{}{}
+		}
+	}()
 
 	err := f(Checked(limited, ctx))
-	if errors.Is(context.Cause(limited), ErrStalled) {
+	if isLate() {
 		return Late(err)
 	}
 

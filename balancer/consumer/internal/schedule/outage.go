@@ -34,7 +34,7 @@ func (s *Scheduler[E]) usesAttempts(e *event[E]) bool { return !s.isDown() || e 
 // oldestSkippable returns the oldest failed event that further attempts can get out of the way, or nil.
 func (s *Scheduler[E]) oldestSkippable() *event[E] {
 	for _, e := range s.failed {
-		if e.failure.isSkippable {
+		if e.failure.isSkippable && e == e.key.head {
 			return e
 		}
 	}
@@ -55,7 +55,7 @@ func (s *Scheduler[E]) promoteOldest(now time.Time) {
 	}
 
 	// The caller removes it again, before anything relies on the order.
-	if at := slices.Index(s.suspended, e.key); at > 0 && e == e.key.head {
+	if at := slices.Index(s.suspended, e.key); at > 0 {
 		copy(s.suspended[1:], s.suspended[:at])
 		s.suspended[0] = e.key
 	}

@@ -39,9 +39,9 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 	now := time.Now()
 
 	for delay, want := range map[time.Duration]string{
-		10 * time.Minute: "No event is lost. Its handler has asked for a delay, so the next retry is in 10m00s. " +
+		10 * time.Minute: "No failing event is lost. Its handler has asked for a delay, so the next retry is in 10m00s. " +
 			"If that delay is wrong: tenure partition retry local/orders/billing 7",
-		-time.Second: "No event is lost. It is retried after the delay that its handler asks for.",
+		-time.Second: "No failing event is lost. It is retried after the delay that its handler asks for.",
 	} {
 		v := New(failingOn(groups.Failure{
 			OwnerID: "b", SequenceNumber: new(int64(42)), RetryAt: now.Add(delay), Limit: groups.LimitBufferBytes, Key: "m0",
@@ -103,7 +103,7 @@ func TestCondition_HandlerIgnoresItsContext(t *testing.T) {
 		Severity: Problem,
 		About:    "local/orders/billing",
 		What:     "partition 7 is failing: its handler ignores its canceled context: stalled",
-		Do: "No event is lost. It is not retried until that call returns. Restart b, as a liveness probe does after a " +
-			"minute, and make the handler respect its context.",
+		Do: "No failing event is lost. It is not retried until that call returns. Restart b, as a liveness probe does " +
+			"after a minute, and make the handler respect its context.",
 	}}, v.Findings(v, time.Now()))
 }
