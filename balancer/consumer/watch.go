@@ -147,9 +147,8 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 
 	for {
 		// Until the member is ready, the bounds may be its only proof that the partition is idle.
-		isReady := f.delivery.run.HasBeenReady()
 		interval := boundsInterval
-		if !isReady {
+		if !f.delivery.run.HasBeenReady() {
 			interval = settleTime
 		}
 
@@ -162,7 +161,8 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 		previous = call
 
 		// An event hub needs no request while its events flow: its reader notices all that can happen to it.
-		if f.neverTruncated && f.source.ChecksGeneration && !isWaiting && isReady {
+		isFlowing := f.neverTruncated && f.source.ChecksGeneration && !isWaiting
+		if isFlowing && f.delivery.run.HasBeenReady() {
 			continue
 		}
 
