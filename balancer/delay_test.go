@@ -13,10 +13,10 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// startFailing starts a member whose handler always returns err, and returns the times of its calls.
-func (f *fleet) startFailing(id string, err error) <-chan time.Time {
+// startFailing starts member a, whose handler always returns err, and returns the times of its calls.
+func (f *fleet) startFailing(err error) <-chan time.Time {
 	calls := make(chan time.Time, 1000)
-	f.start(id, func(context.Context, *Partition) error {
+	f.start("a", func(context.Context, *Partition) error {
 		calls <- time.Now()
 		return err
 	}, withoutLog)
@@ -35,7 +35,7 @@ func (f *fleet) takeAway() {
 func TestRetryAfter_DelaysRestartOfHandler(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
-		calls := f.startFailing("a", tenure.RetryAfter(10*time.Minute, errBroken))
+		calls := f.startFailing(tenure.RetryAfter(10*time.Minute, errBroken))
 		first := <-calls
 
 		// It has failed only once, but the partition must not look healthy for all that time.
@@ -54,7 +54,7 @@ func TestRetryAfter_DelaysRestartOfHandler(t *testing.T) {
 
 func TestRetryAfter_DoesNotShortenBackoffOfHandler(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
-		calls := f.startFailing("a", tenure.RetryAfter(time.Millisecond, errBroken))
+		calls := f.startFailing(tenure.RetryAfter(time.Millisecond, errBroken))
 		<-time.After(time.Minute)
 		require.Less(t, len(calls), 10)
 	})
@@ -63,7 +63,7 @@ func TestRetryAfter_DoesNotShortenBackoffOfHandler(t *testing.T) {
 func TestRetryAfter_EndsWhenPartitionIsTakenAway(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
-		calls := f.startFailing("a", tenure.RetryAfter(time.Hour, errBroken))
+		calls := f.startFailing(tenure.RetryAfter(time.Hour, errBroken))
 		<-calls
 		<-time.After(time.Minute)
 
@@ -76,7 +76,7 @@ func TestLose_EndsRestartDelayButKeepsBackoff(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		// The handler has failed so often that its next restart is at least 30 s away.
 		f.ttl = longTTL
-		calls := f.startFailing("a", errBroken)
+		calls := f.startFailing(errBroken)
 		for range 8 {
 			<-calls
 		}

@@ -182,7 +182,7 @@ func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client := cluster.Client(t)
-	keeper := harness.StartKeeper(t, client, 3*time.Second)
+	keeper := harness.StartKeeper(t, client, 10*time.Second) // It must outlast the shutdown of etcd.
 	store, err := etcdstore.NewWithKeeper(client, keeper, nil)
 	require.NoError(t, err)
 	a := &processor{etcdstore.On(store, sdkstore.Options{}), nil, harness.Group(t), "a"}

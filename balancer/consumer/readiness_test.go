@@ -45,12 +45,13 @@ func trickle() consumer.Stream[int64] {
 // fillingUp states bounds that are empty at first, and gain an event every second.
 func fillingUp(s consumer.Stream[int64]) stating {
 	began := time.Now()
-	bounds := func(context.Context, string) (consumer.Bounds, error) {
-		last := int64(time.Since(began)/time.Second) - 1
-		return consumer.Bounds{Earliest: tenure.Earliest(), Latest: tenure.At(last)}, nil
-	}
 
-	return stating{s, func(source *consumer.Source) { source.Bounds = bounds }}
+	return stating{s, func(source *consumer.Source) {
+		source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
+			last := int64(time.Since(began)/time.Second) - 1
+			return consumer.Bounds{Earliest: tenure.Earliest(), Latest: tenure.At(last)}, nil
+		}
+	}}
 }
 
 func TestReady_NotIfNothingCanBeProcessed(t *testing.T) {

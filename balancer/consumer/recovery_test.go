@@ -241,7 +241,7 @@ func TestFailingKey_DoesNotBlockSkipOfAnother(t *testing.T) {
 
 // One small event is failing, and an event of another key is larger than the partition's share.
 func TestFailingKey_OthersContinueAfterLargeEvent(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(_ *testing.T, w *world) {
 		began := time.Now()
 		s := consumer.Poll(onePartition(), time.Second, func(_ context.Context, _ string, at tenure.Position) (page, error) {
 			n := at.SequenceNumber() + 1
@@ -354,7 +354,7 @@ func TestStallLimit_CancelsNoOtherCall(t *testing.T) {
 			}
 
 			pass(700 * time.Millisecond)
-			assert.NoError(t, ctx.Err())
+			assert.NoError(t, ctx.Err()) //nolint:testifylint // require must not be called outside the test's goroutine.
 			return w.record(ctx, []event{e})
 		}), o)
 

@@ -103,7 +103,7 @@ func TestUndecodable_IsReadAgainAlone(t *testing.T) {
 }
 
 func TestUndecodable_ReportEndsWhenEventIsDeleted(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(_ *testing.T, w *world) {
 		var isDeleted atomic.Bool
 		w.start(consumer.Poll(onePartition(), time.Second, func(context.Context, string, tenure.Position) (page, error) {
 			if isDeleted.Load() {

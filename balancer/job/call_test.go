@@ -22,6 +22,8 @@ func withStallLimit(o *Options) { o.StallLimit = stallLimit }
 
 // This is the table of the package documentation.
 func TestErrors_ClassDecidesAboutRetry(t *testing.T) {
+	t.Parallel()
+
 	returns := func(errs ...error) func(context.Context) error {
 		return func(context.Context) error { return errors.Join(errs...) }
 	}
@@ -100,7 +102,7 @@ func TestStallLimit_EndsOnlyItsCall(t *testing.T) {
 
 			if tokens = append(tokens, part.FencingToken); len(tokens) == 1 {
 				<-ctx.Done()
-				time.Sleep(stall.Grace - time.Second)
+				<-time.After(stall.Grace - time.Second)
 			}
 
 			return nil
@@ -117,7 +119,7 @@ func TestStallLimit_EndsOnlyItsCall(t *testing.T) {
 func TestStallLimit_OverdueCallCountsWhateverItReturns(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		p := f.start("a", Whole(func(context.Context, Part) error {
-			time.Sleep(stallLimit + stall.Grace + time.Second)
+			<-time.After(stallLimit + stall.Grace + time.Second)
 			return tenure.Transient(errBroken)
 		}), maxAttempts(2), withStallLimit)
 
@@ -143,11 +145,11 @@ func TestStallLimit_InterruptibleCannotProgressAfterwards(t *testing.T) {
 
 			<-call.Draining()
 			assert.Equal(t, stallLimit, time.Since(marked))
-			assert.ErrorIs(t, context.Cause(ctx), balancer.ErrStalled)
 
 			// What it reports now may be half done.
-			assert.ErrorIs(t, call.Mark(tenure.At(2)), balancer.ErrStalled)
-			assert.ErrorIs(t, call.Checkpoint(tenure.At(3)), balancer.ErrStalled)
+			for _, err := range []error{context.Cause(ctx), call.Mark(tenure.At(2)), call.Checkpoint(tenure.At(3))} {
+				assert.ErrorIs(t, err, balancer.ErrStalled)
+			}
 
 			return true, nil
 		}), withStallLimit)
@@ -234,7 +236,7 @@ func TestReady_AfterWholePartIsDone(t *testing.T) {
 
 		// Calls that are only running prove nothing.
 		f.awaitOwned(2)
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		require.Error(t, p.Ready())
 
 		// One of them succeeds, without ever having had a position.
@@ -254,7 +256,7 @@ func TestReady_WhilePartsWaitForRequestedDelay(t *testing.T) {
 
 		// The first process is asked for the delay.
 		first := f.start("a", handler)
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		require.NoError(t, first.Ready())
 
 		first.stop()
@@ -262,7 +264,7 @@ func TestReady_WhilePartsWaitForRequestedDelay(t *testing.T) {
 
 		// The next one inherits it.
 		second := f.start("b", handler)
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		f.awaitOwned(1)
 		require.NoError(t, second.Ready())
 		require.Equal(t, once("0"), calls.all())
