@@ -1,6 +1,10 @@
 package consumer
 
-import "time"
+import (
+	"time"
+
+	"github.com/tenure-go/tenure/internal/retry"
+)
 
 // A successful call makes the member ready. This file decides whether a partition is an excuse for having had none, see
 // [Consumer.Ready]. The absence of errors is no excuse: calls may be slow to fail, or may not have started yet.
@@ -64,7 +68,12 @@ func (d *delivery[T]) readinessChanged() {
 }
 
 // streamFailed withdraws the excuses for a while. A version that cannot connect is broken, even if nothing is waiting.
-func (d *delivery[T]) streamFailed() {
+func (d *delivery[T]) streamFailed(err error) {
+	// A stream that requests a delay is being throttled, which is no failure.
+	if _, delay := retry.ClassOf(err); delay > 0 {
+		return
+	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 

@@ -125,6 +125,22 @@ func TestReady_IfThereIsNothingToDo(t *testing.T) {
 	}
 }
 
+func TestReady_IfIdleSourceIsThrottled(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The source refuses every third poll.
+		var polls atomic.Int64
+		p := w.start(polling(func() error {
+			if polls.Add(1)%3 == 0 {
+				return tenure.RetryAfter(2*time.Second, errBroken)
+			}
+
+			return nil
+		}), w.each(nil), options{})
+
+		require.Less(t, w.awaitReady(p), 10*time.Second)
+	})
+}
+
 func TestReady_IfAllKeysAreDelayed(t *testing.T) {
 	t.Parallel()
 

@@ -23,7 +23,7 @@ type Retry struct {
 	// Due is the time before which the handler has asked not to be called again, or zero.
 	Due time.Time
 
-	// Stalled reports whether the latest call with the event exceeded the stall limit.
+	// Stalled reports whether the latest call with the event ignored its deadline.
 	Stalled bool
 }
 
