@@ -31,7 +31,8 @@ type part struct {
 	due     time.Duration // from RetryAfter
 	delayed outcome
 
-	hasEnded bool // It has been done, or has failed, at some time.
+	hasEnded bool          // It has been done, or has failed, at some time.
+	doneAt   time.Duration // the latest time, or 0
 
 	// When a step of the scenario has last done this, or 0.
 	openedAt, retriedAt, restoredAt time.Duration
@@ -236,7 +237,7 @@ func (p *part) failed(c *call, t *try) {
 // startOver updates the model after a reset.
 func (p *part) startOver() {
 	now := p.world().now()
-	*p = part{p: p.p, poison: p.poison, openedAt: now, retriedAt: now}
+	*p = part{p: p.p, poison: p.poison, doneAt: p.doneAt, openedAt: now, retriedAt: now}
 }
 
 // restore drops the recent steps from the part's ledger.
@@ -244,6 +245,13 @@ func (p *part) restore(age time.Duration) {
 	p.restoredAt = p.world().now()
 	p.steps = filter(p.steps, func(o outcome) bool { return o.at < p.restoredAt-age })
 	p.cursor = min(p.cursor, len(p.steps))
+}
+
+// wasResetRightAway reports whether the part may be waiting because it was reset before the planner saw that it is
+// done.
+func (p *part) wasResetRightAway() bool {
+	isUnseen := p.doneAt > 0 && p.doneAt <= p.openedAt && p.openedAt < p.doneAt+time.Second
+	return isUnseen && p.p.group.w.now() < p.doneAt+16*time.Second
 }
 
 func (j *jobs) recordChanged(of *partition, key, before, after string) {
@@ -261,6 +269,7 @@ func (j *jobs) recordChanged(of *partition, key, before, after string) {
 		p.earlierTries = nil
 		p.openedAt = j.g.w.now()
 	case !decode[groups.Control](after).Failed:
+		p.doneAt = j.g.w.now()
 		p.donePartsAreComplete()
 	case before == "":
 		p.partsFailOnlyAfterAttempts()

@@ -120,6 +120,10 @@ func (p *partition) handoversAreFast(h *handover) {
 
 // isAwaited reports whether the partition's member cannot claim it yet: a call hangs, or a restart is being delayed.
 func (p *partition) isAwaited() bool {
+	if p.part != nil && p.part.wasResetRightAway() {
+		return true
+	}
+
 	isFailing := p.condition().Count > 0 && p.group.named(p.condition().OwnerID).isLive()
 	return isFailing || slices.ContainsFunc(p.calls, func(c *call) bool { return !c.by.process.isDead() })
 }
