@@ -131,6 +131,7 @@ func (m *member) beginCall(ctx context.Context, p *partition, token int64) *call
 }
 
 func (c *call) end() {
+	c.by.callEndedAt = c.world().now()
 	c.p.calls = slices.DeleteFunc(c.p.calls, func(other *call) bool { return other == c })
 }
 

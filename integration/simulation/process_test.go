@@ -101,6 +101,7 @@ type member struct {
 	runner  runner
 
 	joinedAt    time.Duration
+	callEndedAt time.Duration
 	hasReturned bool
 
 	// For the rules about readiness.

@@ -471,13 +471,15 @@ func (m *member) shutdownsSucceed(err error) {
 	_, hasFailedParts := errors.AsType[*job.Error](err)
 	isOfJob := m.group.spec.Kind == kindJob && (hasFailedParts || errors.Is(err, context.Canceled))
 
+	hadCall := m.hasCall() || m.callEndedAt > m.process.stoppedAt+w.drainTimeout()
+
 	switch joined, isJoined := err.(interface{ Unwrap() []error }); {
 	case isJoined && !errors.Is(err, balancer.ErrOwnerInUse):
 		for _, part := range joined.Unwrap() {
 			m.shutdownsSucceed(part)
 		}
 	case err == nil, isOfJob, errors.Is(err, balancer.ErrDrainTimeout), errors.Is(err, balancer.ErrOwnerInUse):
-	case m.hasCall() && strings.Contains(err.Error(), "have not returned"):
+	case hadCall && strings.Contains(err.Error(), "have not returned"):
 	case w.reachesEtcd(w.now()-w.drainTimeout()-aftermath) && m.group.spec.Kind != kindCallers:
 		w.violatedf(nil, "%v returns %v", m, err)
 	}
