@@ -487,7 +487,8 @@ func (c *eventCall) failed() {
 	}
 
 	for older, by := range r.failing {
-		isOlder := older.number < first.number && !by.fault.how.isTransient()
+		// Calls that meet their deadlines at the same instant may be counted in either order.
+		isOlder := older.number < first.number && !by.fault.how.isTransient() && older.failedAt < w.now()
 		c.wasBehindOlder = c.wasBehindOlder || (isOlder && r.isInOutage(c.by.program))
 	}
 
