@@ -813,8 +813,8 @@ func (c *eventCall) staysWholeForever() bool {
 
 // isStuck reports whether an event will never succeed, and the program will not skip it either.
 func (l *eventLog) isStuck(e *event) bool {
-	// A batch of one key stays whole after RetryAfter, so its good events wait too.
-	if c := l.currentRun().failing[e]; c != nil && e.state == statePending && c.staysWholeForever() {
+	// A batch of one key stays whole after RetryAfter, so its good events wait too, even those that a ledger omits.
+	if c := l.currentRun().failing[e]; c != nil && c.staysWholeForever() {
 		return true
 	}
 

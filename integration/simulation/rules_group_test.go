@@ -305,7 +305,7 @@ func (m *member) failingMembersAreNotReady() {
 	case kindConsumer:
 		m.mayHaveWorked = m.mayHaveWorked || (len(kept) > 0 && count(kept, (*partition).lacksExcuse) == 0)
 	default:
-		isDelayed := func(p *partition) bool { return p.part.due > p.claimedAt }
+		isDelayed := func(p *partition) bool { return p.part.due > p.claimedAt || !p.condition().RetryAt.IsZero() }
 		m.mayHaveWorked = m.mayHaveWorked || slices.ContainsFunc(m.owned(), isDelayed)
 	}
 
