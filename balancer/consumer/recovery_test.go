@@ -312,7 +312,7 @@ func TestSlowKey_ReportOutlastsSingleFailures(t *testing.T) {
 func TestSlowKey_LimitIsPublished(t *testing.T) {
 	t.Parallel()
 
-	// Every second event has the key "0", so each of the others adds a range to the checkpoint's list.
+	// Half of the events belong to key "0", so each of the others adds a range to the checkpoint's list.
 	hot := func(e *event) { e.Key = strconv.FormatInt(e.Value%2*e.Value, 10) }
 
 	for limit, bufferBytes := range map[groups.Limit]int64{groups.LimitSkew: 0, groups.LimitBufferBytes: 1 << 20} {
