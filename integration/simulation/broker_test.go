@@ -370,6 +370,7 @@ func (l *eventLog) pageSize() int { return cmp.Or(l.p.group.spec.Input.PageSize,
 func (r *reader) deliver(e *event) delivered {
 	one := delivered{Value: e, Key: e.key, Position: tenure.At(e.number), Size: e.size}
 
+	e.readIn = r.run
 	e.isUndecodable = e.poison.is(failUndecodable) && e.log.world().isActive(e.poison)
 	if e.isUndecodable {
 		e.failedReads++

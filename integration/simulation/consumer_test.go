@@ -93,6 +93,7 @@ type event struct {
 	poison     *fault
 	isRejected bool // If it cannot be decoded, the error is permanent.
 
+	readIn        *run // the latest that has read it
 	isUndecodable bool // in its latest read
 	failedReads   int
 	wasAlone      bool // in a call

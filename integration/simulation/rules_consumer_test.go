@@ -272,7 +272,10 @@ func (l *eventLog) isBlockedByLostEvent() bool {
 		}
 	}
 
-	return r.generation != l.generation
+	// The owner has read the event, and waits for the delay that an earlier one has stored.
+	isDelayed := func(e *event) bool { return e.fate == fateGone && e.readIn == r && l.world().now() < e.due }
+
+	return r.generation != l.generation || slices.ContainsFunc(l.events, isDelayed)
 }
 
 // A partition that keeps failing says so, which "tenure partition list" shows.
