@@ -86,7 +86,7 @@ func (o *ownership[T]) pauseIfNeeded(cause error) bool {
 
 // awaitPause returns the result of a run whose delivery has ended with err. If the partition is paused, it first waits
 // until the planner takes the partition away, so that the pause does not count as a failure.
-func (o *ownership[T]) awaitPause(err error) error {
+func (o *ownership[T]) awaitPause(stopping context.Context, err error) error {
 	// The filler may be writing a pause, which is fenced by the ownership. If we returned now and the member released
 	// the partition, etcd would reject the pause. So we wait for the filler's mutex.
 	o.pausing <- struct{}{}
@@ -99,8 +99,8 @@ func (o *ownership[T]) awaitPause(err error) error {
 
 	// If an operator resumes the partition before the planner has seen the pause, there will be no drain, and we would
 	// wait forever. So we check for that, and then fail the run, which restarts the partition.
-	for retry.Sleep(o.stopping, pauseCheckInterval) == nil {
-		if o.isResumed(o.stopping) {
+	for retry.Sleep(stopping, pauseCheckInterval) == nil {
+		if o.isResumed(stopping) {
 			return cause
 		}
 	}

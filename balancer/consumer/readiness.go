@@ -88,7 +88,7 @@ func (d *delivery[T]) isIdle(now time.Time) bool {
 	isCaughtUp := hasWaited || !state.caughtUpAt.Before(state.quietAt)
 
 	events, _ := d.schedule.Usage()
-	return isCaughtUp && events == 0 && d.undecodable == nil
+	return isCaughtUp && events+d.window.size() == 0 && d.undecodable == nil
 }
 
 // updateBlocked updates the checkpoint's field Blocked, and reports whether it has changed. The caller holds d.mu.

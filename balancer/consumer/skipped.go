@@ -69,6 +69,19 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 // The deletion cannot wait for a later checkpoint. If the member stored a mark in between and then crashed, the next
 // owner would start after the events, and their records would stay.
 func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records []groups.SkippedEvent) error {
+	if err := d.deleteSkipped(records, func() { d.countSuccess(call) }); err != nil {
+		return err
+	}
+
+	signal(d.roomFreed)
+
+	// Unlike a checkpoint, a mark tells the member that work has succeeded.
+	d.run.MarkFunc(d.progressFunc)
+	return nil
+}
+
+// deleteSkipped deletes records together with a checkpoint. prepare is as for [delivery.checkpoint].
+func (d *delivery[T]) deleteSkipped(records []groups.SkippedEvent, prepare func()) error {
 	deletions := make([]clientv3.Op, len(records))
 	for i, record := range records {
 		deletions[i] = d.run.Records().DeleteSkipped(record)
@@ -84,13 +97,5 @@ func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records 
 		deletions = deletions[maxDeletions:]
 	}
 
-	if err := d.checkpoint(func() { d.countSuccess(call) }, deletions...); err != nil {
-		return err
-	}
-
-	signal(d.roomFreed)
-
-	// Unlike a checkpoint, a mark tells the member that work has succeeded.
-	d.run.MarkFunc(d.progressFunc)
-	return nil
+	return d.checkpoint(prepare, deletions...)
 }
