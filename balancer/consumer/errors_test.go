@@ -80,7 +80,7 @@ func documentedOutcomes(t *testing.T) map[string][]string {
 		}
 	}
 
-	require.Len(t, outcomes, 16)
+	require.Len(t, outcomes, 17)
 	return outcomes
 }
 
@@ -226,6 +226,17 @@ func (c *failingCallback) handler() handler {
 
 	case "Batch":
 		return consumer.Batch(10, 0, func(context.Context, []event) error { return c.call("Batch") })
+
+	case "Loop":
+		return consumer.Loop(func(ctx context.Context, r *receiver) error {
+			err := c.call("Loop")
+			for err == nil {
+				_, err = r.Receive(ctx, 1)
+				r.AckAll()
+			}
+
+			return err
+		})
 
 	case "OnSkip":
 		rejects := consumer.Each(func(context.Context, event) error { return tenure.Permanent(errBroken) })
