@@ -31,6 +31,7 @@ type ackWindow struct {
 	acked []ackedRange // after from; ascending, and never adjacent
 
 	waitingSince time.Time // when from last advanced, or events arrived after that; zero if there are none
+	offeredSince time.Time // when Receive last took events, or some became ready after that; zero if none is
 	passedSince  time.Time // when a later event was first acknowledged before the one at from; zero if none is
 }
 
@@ -147,6 +148,7 @@ func (d *delivery[T]) take(limit int) (events []Event[T], first int) {
 	}
 
 	first = w.to
+	w.offeredSince = time.Time{}
 	w.to += len(call.Events)
 	w.last = call.Events[len(call.Events)-1].Position
 
@@ -192,12 +194,28 @@ func (d *delivery[T]) acknowledge(change func(*ackWindow)) {
 	}
 }
 
+// nack ends the run because of an event.
+func (d *delivery[T]) nack(at tenure.Position, cause error) {
+	if runstate.IsCanceled(d.owned) {
+		return
+	}
+
+	// During a drain, the member does not log why a run has ended.
+	d.log.Warn("event failed (will retry)", positionField(at), zap.Error(cause))
+	d.run.Abort(fmt.Errorf("event %d: %w", at.SequenceNumber(), cause))
+}
+
 // dateWindow starts the window's clocks if they are due to run. The caller holds d.mu.
 func (d *delivery[T]) dateWindow(now time.Time) {
 	w := &d.window
 
-	if ready, _ := d.schedule.Ready(); w.waitingSince.IsZero() && ready+w.size() > 0 {
+	ready, _ := d.schedule.Ready()
+	if w.waitingSince.IsZero() && ready+w.size() > 0 {
 		w.waitingSince = now
+	}
+
+	if w.offeredSince.IsZero() && ready > 0 {
+		w.offeredSince = now
 	}
 
 	if w.passedSince.IsZero() && len(w.acked) > 0 {
@@ -210,11 +228,17 @@ func (d *delivery[T]) observeWindow(now time.Time, seen *observation) {
 	d.dateWindow(now)
 	w := &d.window
 
-	// A handler may hold all its events for minutes. But if it has passed one, it has probably forgotten that.
-	if !w.passedSince.IsZero() {
-		seen.checkAgainAt = w.passedSince.Add(driver.SlowAfter(d.options.DrainTimeout))
+	// A handler may hold all its events for minutes, if it flushes them when Receive reports a drain. But if it has passed
+	// one, it has probably forgotten that. And if it does not call Receive, it would not notice a drain.
+	oldest := driver.Timed{Purpose: "acknowledge the event after its checkpoint", Began: w.passedSince}
+	if oldest.Began.IsZero() {
+		oldest = driver.Timed{Purpose: "receive the events that are waiting", Began: w.offeredSince}
+	}
+
+	if !oldest.Began.IsZero() {
+		seen.checkAgainAt = oldest.Began.Add(driver.SlowAfter(d.options.DrainTimeout))
 		if !now.Before(seen.checkAgainAt) {
-			seen.slow = driver.Timed{Purpose: "acknowledge the event after its checkpoint", Began: w.passedSince}
+			seen.slow = oldest
 		}
 	}
 
@@ -235,8 +259,9 @@ func (d *delivery[T]) unacknowledged() int {
 
 // awaitAcks waits until all events that were handed out are acknowledged. The delivery's loop must have returned.
 func (d *delivery[T]) awaitAcks() {
-	// If reading has failed, there is no drain whose timeout would end the wait.
-	timeout := time.NewTimer(d.options.DrainTimeout)
+	// If reading has failed, there is no drain whose timeout would end the wait. If there is one, its timeout must come
+	// first, so that the member reports it.
+	timeout := time.NewTimer(d.options.DrainTimeout + time.Second)
 	defer timeout.Stop()
 
 	for d.unacknowledged() > 0 {

@@ -22,6 +22,11 @@ func ExampleLoop() {
 	go func() {
 		var batch []consumer.Received[string]
 		for e := range queue {
+			// The partition was lost or has restarted, so the event will come again.
+			if e.Context().Err() != nil {
+				continue
+			}
+
 			// A real program also inserts on a timer, or the last events of a partition would hold up its handover.
 			if batch = append(batch, e); len(batch) < 3 {
 				continue
@@ -99,6 +104,13 @@ func ExampleReceiver_StartAfter() {
 			}
 
 			cancel()
+
+			// If the partition is lost, its next owner may have saved a later snapshot.
+			if ctx.Err() != nil {
+				return err
+			}
+
+			// If a real save fails, it is best to keep counting, and to try again after the next period.
 			saved = state
 			r.AckAll()
 

@@ -54,22 +54,27 @@ func Example() {
 	// shop honey
 }
 
-// consumeWords runs a consumer for a stream of words until ctx is canceled.
-func consumeWords(ctx context.Context, name string, h consumer.Handler[string], o *consumer.Options, words ...string) {
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: etcdtest.Shared()})
-	if err != nil {
-		log.Panic(err)
-	}
-	defer func() { _ = etcd.Close() }()
+// wordStream returns a stream with one partition.
+func wordStream(name string, words ...string) consumer.Stream[string] {
 	source := consumer.Source{Group: tenure.NewGroup("words", name), Partitions: balancer.Fixed("0")}
-	stream := consumer.Poll(source, time.Second,
+
+	return consumer.Poll(source, time.Second,
 		func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[string], _ error) {
 			for n := after.SequenceNumber() + 1; n < int64(len(words)); n++ {
 				page.Events = append(page.Events, consumer.Event[string]{Value: words[n], Position: tenure.At(n)})
 			}
 			return page, nil
 		})
-	o.Logger = zap.NewNop()
+}
+
+// consume runs a consumer until ctx is canceled.
+func consume(ctx context.Context, stream consumer.Stream[string], h consumer.Handler[string], o *consumer.Options) {
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: etcdtest.Shared()})
+	if err != nil {
+		log.Panic(err)
+	}
+	defer func() { _ = etcd.Close() }()
+
 	c, err := consumer.New(etcd, stream, h, o)
 	if err == nil {
 		err = c.Run(ctx)
@@ -77,6 +82,12 @@ func consumeWords(ctx context.Context, name string, h consumer.Handler[string], 
 	if err != nil {
 		log.Panic(err)
 	}
+}
+
+// consumeWords is consume for a stream of words, without a log.
+func consumeWords(ctx context.Context, name string, h consumer.Handler[string], o *consumer.Options, words ...string) {
+	o.Logger = zap.NewNop()
+	consume(ctx, wordStream(name, words...), h, o)
 }
 
 // A bulk load fails as a whole if one row is invalid. The consumer finds that row, and skips it after three attempts.

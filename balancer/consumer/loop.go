@@ -36,31 +36,38 @@ import (
 //
 // When the partition moves or the consumer stops, Receive returns [ErrClosed]. run should then flush what it holds,
 // and return that error or nil. The consumer waits for the remaining acknowledgements, so a rebalance or a shutdown
-// repeats no events, provided that all this takes less than the drain timeout. ctx stays valid until then: it is
-// canceled only when that timeout expires, when the ownership ends, or by the stall limit.
+// repeats no events, provided that all this takes less than the drain timeout. ctx stays valid until then, even after
+// run has returned.
+//
+// Receive also returns ErrClosed once ctx is canceled: the partition is lost, or the drain timeout has expired. Another
+// process may own it already, so flush only if ctx.Err() is nil. The process can still be paused after that check. If
+// a late write would do harm, as an old snapshot does, fence it with [Partition].FencingToken.
 //
 // # Failures
 //
-// Any other return, or a panic, fails the partition. The consumer waits for no acknowledgement, and calls run again
-// with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. That, a crash or a drain timeout
-// repeats all events from the oldest one that was not acknowledged, even later ones that were. A crash also repeats
-// those that the stored checkpoint did not cover yet: at most one CheckpointInterval's worth, or
+// Any other return, a panic or [Received.Nack] fails the partition. The consumer waits for no acknowledgement, and
+// calls run again with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. That, a crash or a
+// drain timeout repeats all events from the oldest one that was not acknowledged, even later ones that were. A crash
+// also repeats those that the stored checkpoint did not cover yet: at most one CheckpointInterval's worth, or
 // [Options].CheckpointCount.
 //
-// The consumer neither retries nor skips an event that run has received. To ignore one, acknowledge it. An event that
-// stays unacknowledged for half the drain timeout although a later one is acknowledged is logged as a slow call, and
-// appears in "tenure partition list" and "tenure doctor".
+// The consumer neither retries nor skips an event that run has received. To ignore one, acknowledge it. If you retry a
+// destination yourself, nothing is repeated, but the consumer does not know the error. It reports a slow call, in the
+// log, "tenure partition list" and "tenure doctor", if for half the drain timeout:
+//
+//   - events are waiting, but run does not call Receive, for example because its queue is full; or
+//   - an event is not acknowledged, although a later one is.
 //
 // # Options
 //
 //   - BufferBytes and ReadAhead limit the events that wait for Receive. Nothing limits those that are received and not
 //     acknowledged. The consumer does not keep them, so bound your own queue.
 //   - The lag includes the events that are not acknowledged.
-//   - For [Consumer.Ready], the first acknowledgement is the first success, and a partition that waits for one is not
-//     idle. So acknowledge something early, or each step of a rollout waits for it. An event on which run always fails
-//     is no excuse.
+//   - For [Consumer.Ready], a success is the acknowledgement of a partition's oldest event, even one that you ignore.
+//     A partition that waits for that is not idle, so each step of a rollout waits for the first flush. An event on
+//     which run always fails is no excuse.
 //   - StallLimit restarts a partition that has events to receive or to acknowledge, but whose oldest one has not been
-//     acknowledged for that long.
+//     acknowledged for that long. So it must be well above the time between your flushes.
 //   - SkipAfter and [Handler.OnSkip] apply only to events that cannot be decoded.
 //   - Concurrency must not be above 1: start your own goroutines.
 //
@@ -106,13 +113,37 @@ func (e Received[T]) Ack() {
 	}
 }
 
+// Nack fails the partition because the event cannot be delivered, as if the function of [Loop] had returned err. It
+// also works after that function has returned, and then ends the wait for acknowledgements. It cancels the handler's
+// context, so all events from the oldest unacknowledged one are repeated. Like Ack, it may be called from any
+// goroutine.
+func (e Received[T]) Nack(err error) {
+	if r := e.receipt; r.delivery != nil {
+		r.delivery.nack(r.position, cmp.Or(err, errNacked))
+	}
+}
+
+var errNacked = errors.New("Nack was called with a nil error") //nolint:staticcheck // It begins with a method's name.
+
+// Context returns the context of the function of [Loop] that has received the event. It outlasts that function while
+// the consumer waits for acknowledgements. Once it is canceled, the event is stale: it will be delivered again, here or
+// elsewhere. So a queue that outlives the function should drop such events, or each restart adds another copy.
+func (e Received[T]) Context() context.Context {
+	if d := e.receipt.delivery; d != nil {
+		return d.owned
+	}
+
+	return context.Background()
+}
+
 // StartAfter makes the receiver start after a position instead of the checkpoint, for a handler that restores its state
 // from a snapshot. Keep the sequence number and the generation of the snapshot's last event with it, and pass
 // tenure.At(number).WithGeneration(generation). If there is no snapshot, pass [tenure.Earliest].
 //
 // The position becomes the checkpoint, and is compared with the stream's [Bounds] like any other. So if the partition
 // was recreated, the next event is the first of a new generation. If it was truncated to before the position, it is
-// paused again and again until the snapshot is replaced. An operator's reset has no effect on such a handler.
+// paused again and again until the snapshot is replaced. An operator's reset has no effect on such a handler: to
+// replay events, replace its snapshot.
 //
 // Errors: [tenure.ErrInvalidArgument], if the position has no sequence number, or Receive was already called.
 func (r *Receiver[T]) StartAfter(at tenure.Position) error {

@@ -282,7 +282,7 @@ func TestLoop_ReportsForgottenEvent(t *testing.T) {
 		const message = "call takes more than half of the drain timeout"
 
 		// A handler may hold all its events for long.
-		events := call.receive(10)
+		events := call.receive(100)
 		pass(time.Hour)
 		require.Empty(t, w.logged(message))
 
@@ -294,6 +294,64 @@ func TestLoop_ReportsForgottenEvent(t *testing.T) {
 
 		events[0].Ack()
 		w.await("the report ends", func() bool { return w.Value(keyOf("condition", "0")) == nil })
+	})
+}
+
+func TestLoop_ReportsHandlerThatStopsReceiving(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, _ := w.startLoop(backlog(100), options{})
+
+		// The destination is down, and the handler's queue is full.
+		call.receive(10)
+		pass(15 * time.Second)
+		require.Contains(t, string(w.Value(keyOf("condition", "0"))), "receive the events")
+
+		call.receive(90)
+		w.await("the report ends", func() bool { return w.Value(keyOf("condition", "0")) == nil })
+	})
+}
+
+func TestNack_RestartsPartition(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, calls := w.startLoop(backlog(100), options{})
+		events := call.receive(10)
+		ack(events[:3]...)
+
+		// The other events in the program's queue become stale.
+		require.NoError(t, events[9].Context().Err())
+		rejectedAt := time.Now()
+		events[5].Nack(tenure.RetryAfter(time.Minute, errBroken))
+		require.Error(t, events[9].Context().Err())
+
+		call = <-calls
+		require.GreaterOrEqual(t, time.Since(rejectedAt), time.Minute)
+		require.Equal(t, []int64{3}, valuesOf(call.receive(1)))
+		require.Contains(t, w.logged("handler failed")[0].ContextMap()["error"], "event 5: ")
+
+		// A stale event no longer affects the partition.
+		events[9].Nack(errBroken)
+		require.NoError(t, call.ctx.Err())
+	})
+}
+
+func TestNack_EndsDrain(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		p, call, _ := w.startLoop(backlog(100), options{})
+		events := call.receive(10)
+
+		// The last insert fails after the function has returned.
+		p.cancel()
+		_ = call.returnsWhenClosed()
+		pass(time.Second)
+		ack(events[:5]...)
+
+		rejectedAt := time.Now()
+		events[5].Nack(errBroken)
+		require.NoError(t, p.stop())
+		require.Less(t, time.Since(rejectedAt), time.Second)
+
+		require.EqualValues(t, 4, w.checkpoint().SequenceNumber)
+		require.Len(t, w.logged("event failed"), 1)
 	})
 }
 
