@@ -1,5 +1,6 @@
 // Command archive writes the events of an event hub to files in the current directory, one per partition every ten
-// minutes. That is more than fits in memory, so it uses a plain handler that reads the stream itself.
+// minutes. That is more than fits in memory, so it writes each event as it arrives, and acknowledges them all when
+// their file is durable.
 //
 //	export EVENTHUB_CONNECTION_STRING='Endpoint=sb://...;EntityPath=orders'
 //	export TENURE_ENDPOINTS=localhost:2379
@@ -10,16 +11,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
@@ -48,76 +48,73 @@ func run(ctx context.Context, connectionString string) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	member, err := balancer.New(etcd, stream.Group(), stream.Partitions,
-		func(ctx context.Context, p *balancer.Partition) error {
-			for ctx.Err() == nil {
-				if err := writeFile(ctx, stream, p); err != nil {
-					return err
-				}
-			}
-			return nil
-		}, &balancer.Options{Check: stream.Ping, Lag: stream.Source().Lag, BalanceBy: balancer.ByLoad})
+	c, err := consumer.New(etcd, stream, consumer.Loop(archive), &consumer.Options{
+		Options: balancer.Options{Check: stream.Ping},
+	})
 	if err != nil {
 		return err
 	}
-	return member.Run(ctx)
+	return c.Run(ctx)
 }
 
-// writeFile writes events until the time is up or the partition drains, and then checkpoints them.
-//
-// The file gets its final name only when it is complete, and that name includes the fencing token. A former owner that
-// resumes after a pause therefore cannot overwrite the next owner's file. A crash leaves a *.tmp file, which can be
-// deleted. Only a failure between the rename and the checkpoint leaves the same events in two files.
-func writeFile(ctx context.Context, stream *eventhubs.Stream, p *balancer.Partition) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
-	defer cancel()
+type receiver = consumer.Receiver[*azeventhubs.ReceivedEventData]
 
-	name := fmt.Sprintf("%s-%012d-%d.txt", p.ID(), p.Position().SequenceNumber()+1, p.FencingToken())
+// archive writes the files of one partition. The first one is short, because a process becomes ready with its first
+// acknowledgement, and each step of a rollout would otherwise take ten minutes.
+func archive(ctx context.Context, r *receiver) error {
+	for period := 10 * time.Second; ; period = 10 * time.Minute {
+		if err := writeFile(ctx, r, period); err != nil {
+			return err
+		}
+	}
+}
+
+// writeFile waits for an event, and then writes events until the period is over or the partition drains.
+//
+// The file gets its final name only when it is complete. A crash leaves a *.tmp file, which can be deleted. Only a
+// failure between the rename and the checkpoint leaves the same events in two files.
+func writeFile(ctx context.Context, r *receiver, period time.Duration) error {
+	events, err := r.Receive(ctx, 1000)
+	if err != nil {
+		return err
+	}
+
+	name := fileName(events[0].Event)
 	file, err := os.CreateTemp(".", name+".*.tmp")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.Remove(file.Name()) }() // unless it was renamed
 
-	last, err := copyEvents(ctx, stream, p, file)
-	if err = errors.Join(err, file.Sync(), file.Close()); err != nil || last == p.Position() {
-		return err
+	// Whichever error ends this loop, we complete the file. If it was not the timeout, the next Receive returns it again.
+	filling, cancel := context.WithTimeout(ctx, period)
+	defer cancel()
+	lines := bufio.NewWriter(file)
+	for ; err == nil; events, err = r.Receive(filling, 1000) {
+		for _, e := range events {
+			_, _ = fmt.Fprintf(lines, "%d %q\n", e.Value.SequenceNumber, e.Value.Body) // Flush returns the error.
+		}
 	}
 
-	// If the partition is lost, its next owner writes these events. A drain does not cancel this context.
-	if err := p.Owned().Err(); err != nil {
+	// A drain does not cancel ctx. If it is canceled, the partition's next owner writes these events.
+	if err := errors.Join(lines.Flush(), file.Sync(), file.Close(), ctx.Err()); err != nil {
 		return err
 	}
 	if err := renameDurably(file.Name(), name); err != nil {
 		return err
 	}
-	return p.Checkpoint(last) // It also works during a drain.
+
+	r.AckAll()
+	return r.Checkpoint()
 }
 
-// copyEvents writes a line for each event until ctx is canceled, and returns the position of the last one.
-func copyEvents(
-	ctx context.Context, stream *eventhubs.Stream, p *balancer.Partition, to io.Writer,
-) (last tenure.Position, _ error) {
-	last = p.Position()
-	reader, err := stream.Open(ctx, &consumer.Partition{ID: p.ID(), FencingToken: p.FencingToken()}, last)
-	if err != nil {
-		return last, err
-	}
-	defer func() { _ = reader.Close() }()
-
-	lines := bufio.NewWriter(to)
-	for ctx.Err() == nil {
-		page, err := reader.Read(ctx, 1000)
-		if err != nil && ctx.Err() == nil {
-			return last, err
-		}
-		for _, event := range page.Events {
-			_, _ = fmt.Fprintf(lines, "%d %q\n", event.Value.SequenceNumber, event.Value.Body) // Flush returns the error.
-			last = event.Position
-		}
-	}
-
-	return last, lines.Flush()
+// fileName names a file after its first event. A recreated hub numbers its events from 0 again, so the name includes
+// the generation, which is the hub's creation time. It also includes the fencing token, so a former owner that resumes
+// after a pause cannot overwrite the next owner's file.
+func fileName(first eventhubs.Event) string {
+	p, at := first.Partition, first.Position
+	generation := strings.ReplaceAll(at.Generation(), ":", "") // Some file systems reject colons.
+	return fmt.Sprintf("%s_%s_%012d_%d.txt", p.ID, generation, at.SequenceNumber(), p.FencingToken)
 }
 
 // renameDurably renames a file in the current directory, so that even a power failure cannot undo it.
