@@ -14,11 +14,14 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
 // Two processes of the example program share a hub, and one continues where the other was stopped.
@@ -27,9 +30,9 @@ func TestExampleProgram_SharesHubAndResumes(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 	program := filepath.Join(t.TempDir(), "example")
-	build := testkit.CommandContext(t.Context(), "go", "build", "-o", program,
+	compile := testkit.CommandContext(t.Context(), "go", "build", "-o", program,
 		"github.com/tenure-go/tenure/examples/printing")
-	out, err := build.CombinedOutput()
+	out, err := compile.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 
 	stopFirst := s.runExample(program, "first")
@@ -93,6 +96,57 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 	})
 	s.t.Cleanup(stop)
 	return stop
+}
+
+var (
+	buildArchive = sync.OnceValues(func() (string, error) { return build.Command("examples/archive") })
+	buildShipper = sync.OnceValues(func() (string, error) { return build.Command("examples/shipper") })
+)
+
+// exampleProcess is a running program from the directory examples.
+type exampleProcess struct {
+	*child.Process
+
+	t *testing.T
+}
+
+// startExample starts a program in a directory, with the test's hub and etcd, and logs its standard error.
+func (s *hubTest) startExample(program, directory string, env ...string) exampleProcess {
+	s.t.Helper()
+	cmd := testkit.Command(program)
+	cmd.Dir = directory
+	cmd.Env = slices.Concat(os.Environ(), env, []string{
+		"EVENTHUB_CONNECTION_STRING=" + s.hub.HubConnectionString(), "TENURE_ENDPOINTS=" + strings.Join(s.etcd, ","),
+	})
+	stderr, err := cmd.StderrPipe()
+	require.NoError(s.t, err)
+
+	logged := child.Stream{From: stderr, Line: func(line []byte) { s.t.Logf("%s", line) }}
+	process, err := child.Start(filepath.Base(program), cmd, logged)
+	require.NoError(s.t, err)
+	s.t.Cleanup(process.Kill)
+	return exampleProcess{Process: process, t: s.t}
+}
+
+// terminate stops the process as a deploy does, and requires a clean exit.
+func (p exampleProcess) terminate() {
+	p.t.Helper()
+	require.NoError(p.t, p.Signal(syscall.SIGTERM))
+	select {
+	case <-p.Exited():
+	case <-time.After(awaitTimeout):
+		p.t.Fatalf("%s did not stop within %v", p.Name(), awaitTimeout)
+	}
+	require.Zero(p.t, p.Wait(), "exit code of %s", p.Name())
+}
+
+// numbersBelow returns the sequence numbers of a partition's first n events.
+func numbersBelow(n int) []int64 {
+	numbers := make([]int64, n)
+	for i := range numbers {
+		numbers[i] = int64(i)
+	}
+	return numbers
 }
 
 // The first diff in docs/migration.md turns a program that compiles into the example program.
