@@ -61,6 +61,7 @@ var cases = []benchmarkCase{
 	{"kafka", benchKafka},
 	{"reading", benchReading},
 	{"concurrency", benchConcurrency},
+	{"pipeline", benchPipeline},
 	{"outages", benchOutages},
 	{"exactly-once", benchExactlyOnce},
 	{"load-computing", benchComputing},
