@@ -198,11 +198,11 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 	}{
 		{qualified: &db.identity, name: "tenure_identity", columns: "id"},
 		{qualified: &db.stream, name: "tenure_stream", columns: "id, handler, consumer_group, partition, generation, epoch"},
-		{qualified: &db.events, name: "tenure_events", columns: "id, stream_id, epoch, version, events"},
+		{qualified: &db.events, name: "tenure_events", columns: "id, stream_id, epoch, version, bucket, events"},
 		{qualified: &db.forget, name: "tenure_forget", columns: "request"},
 		{
 			qualified: &db.part, name: "tenure_part",
-			columns: "id, handler, consumer_group, part, epoch, steps, position, done",
+			columns: "id, handler, consumer_group, part, epoch, steps, bucket, position, done",
 		},
 	}
 

@@ -159,8 +159,9 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 
 	// The update replaces all events of the row with those that this process remembers. If a restore has reset the row,
 	// that would record events whose effects are gone. So it compares the version as well as the epoch.
-	begun.update = db.sql(`update :events set events = cast($4 as text)::int8multirange, version = version + 1
-		where epoch = $1 and id = $2 and version = $3 and `) + holdsLock("$5") + ` and ` + sameStorage
+	begun.update = db.sql(`update :events
+		set events = cast($4 as text)::int8multirange, version = version + 1, bucket = `+bucketOf("version + 1")+`
+		where epoch = $1 and version = $3 and `) + isRow("$2", "$3") + ` and ` + holdsLock("$5") + ` and ` + sameStorage
 
 	// With synchronous_commit off, a crash of Postgres can lose a COMMIT that a checkpoint in etcd already covers.
 	if !isDurable {
@@ -178,10 +179,14 @@ const durable = ` and set_config('synchronous_commit', 'on', true) <> ''`
 // hasVersions returns the condition that the given rows of epoch $1 exist with at least the given versions. Its
 // parameters take the results of [epoch.versions]. Rows only gain events, so such a row contains everything that the
 // epoch knows of it.
+//
+// It finds the rows as [isRow] does. "offset 0" makes Postgres look up each of them, because a join may read all
+// versions of all rows.
 func (db *Database[Tx]) hasVersions(ids, versions string) string {
 	return db.sql(`not exists (
 		select from unnest(cast(` + ids + ` as text)::bigint[], cast(` + versions + ` as text)::bigint[]) known (id, version)
-		where not exists (select from :events e where e.epoch = $1 and e.id = known.id and e.version >= known.version))`)
+		where not exists (select from :events e where e.epoch = $1 and e.version >= known.version
+			and e.id + 0 = known.id and e.bucket >= ` + bucketOf("known.version") + ` offset 0))`)
 }
 
 // versions returns the IDs and versions, as SQL arrays, of the rows that contain sequence numbers at or after from. An

@@ -31,13 +31,18 @@ do $tenure$ begin
 
 	-- The sequence numbers of a stream's applied events are the union of all its rows. Concurrent calls
 	-- write different rows.
+	--
+	-- While any transaction holds an old snapshot, as pg_dump does, Postgres keeps all versions of a row, and a
+	-- lookup by the primary key visits each of them. The index with the bucket leads to the last 256 at most.
 	create table if not exists tenure_events (
 		id bigint generated always as identity primary key,
 		stream_id bigint not null references tenure_stream on delete cascade,
 		epoch bigint not null,        -- the epoch that may write this row
 		version bigint not null default 0, -- how often the epoch has written it
+		bucket bigint not null default 0,  -- version / 256
 		events int8multirange not null) with (fillfactor = 10);
 	create index if not exists tenure_events_stream on tenure_events (stream_id);
+	create index if not exists tenure_events_bucket on tenure_events ((id + 0), bucket);
 
 	-- The requests to forget events that were carried out. Operators make them with "tenure checkpoint truncate"
 	-- and "tenure checkpoint reset --reapply".
@@ -51,7 +56,9 @@ do $tenure$ begin
 		part text not null,
 		epoch bigint not null,
 		steps bigint not null default 0, -- number of committed steps
+		bucket bigint not null default 0, -- steps / 256, as in tenure_events
 		position json,                -- the cursor, null before the first step
 		done boolean not null default false,
 		unique (handler, consumer_group, part));
+	create index if not exists tenure_part_bucket on tenure_part ((id + 0), bucket);
 end $tenure$

@@ -190,9 +190,10 @@ func (*partLedger[Tx, C]) Close() error { return nil }
 func (l *partLedger[Tx, C]) beginEpoch(ctx context.Context) (*partEpoch, error) {
 	begun := &partEpoch{number: rand.Int64(), lock: lockOf(l.db.part, l.name, l.part.Group.String(), l.part.ID)}
 
+	// If an operator has changed the steps but not the bucket, no guard would find the row. So this also sets the bucket.
 	register := statement{
-		sql: l.db.sql(`insert into :part (handler, consumer_group, part, epoch) values ($1, $2, $3, $4)
-		on conflict (handler, consumer_group, part) do update set epoch = excluded.epoch
+		sql: l.db.sql(`insert into :part as p (handler, consumer_group, part, epoch) values ($1, $2, $3, $4)
+		on conflict (handler, consumer_group, part) do update set epoch = excluded.epoch, bucket = ` + bucketOf("p.steps") + `
 		returning id, steps, coalesce(cast(position as text), ''), done`),
 		args: append(l.key(), begun.number),
 	}
@@ -207,7 +208,8 @@ func (l *partLedger[Tx, C]) beginEpoch(ctx context.Context) (*partEpoch, error) 
 
 	// If a restore has reset the row, it may still have this epoch's number. The step count then differs, which keeps the
 	// part from continuing at the cursor that this process remembers. The guard also makes the COMMIT durable.
-	begun.guard = l.db.sql(`select 1 from :part where id = $1 and epoch = $2 and steps = $3 and ` + holdsLock("$4") + ` and
+	begun.guard = l.db.sql(`select 1 from :part where epoch = $2 and steps = $3 and ` + isRow("$1", "$3") + ` and
+		` + holdsLock("$4") + ` and
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> '' and
 		` + idleLimit + ` for update`)
 
@@ -243,8 +245,8 @@ func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, current *part
 
 		storeCursor := statement{
 			sql: l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3,
-			steps = steps + 1 where id = $1 returning id`),
-			args: []any{current.id, encoded, isDone},
+			steps = steps + 1, bucket = ` + bucketOf("steps + 1") + ` where ` + isRow("$1", "$4") + ` returning id`),
+			args: []any{current.id, encoded, isDone, current.steps},
 		}
 
 		// If the function has ignored an error, this is the first statement to report it, and that counts as usual.

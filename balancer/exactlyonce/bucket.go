@@ -1,0 +1,17 @@
+package exactlyonce
+
+// Each transaction updates a row of the record. While a backup or any other transaction holds an old snapshot, Postgres
+// keeps all versions of that row, and a lookup by its ID would visit each of them. So the row also has a bucket, which
+// changes every 256 updates, and an index on both leads to the last few versions.
+//
+// The bucket is a column, because an index on an expression of the counter would have to be written by every update.
+// It only ever narrows a condition. If it is wrong, a transaction finds no row, and the next takeover corrects it.
+
+// bucketOf returns the SQL expression for the bucket of a row that has been updated the given number of times.
+func bucketOf(updates string) string { return `(` + updates + `) / 256` }
+
+// isRow returns the condition that a row of :events or :part has an ID, and is in the bucket for a number of updates.
+// With a plain "id", Postgres could choose the primary key. Only the index with the bucket has "id + 0".
+func isRow(id, updates string) string {
+	return `id + 0 = ` + id + ` and bucket = ` + bucketOf(`cast(`+updates+` as bigint)`)
+}
