@@ -44,7 +44,7 @@ func (w *world) holdSnapshot(table string) {
 // recentPages returns the mean number of pages that the transactions of the last bucket have visited.
 func (w *world) recentPages() int {
 	w.t.Helper()
-	pages := w.number(`select avg(pages)::int from (select pages from reads order by id desc limit $1) recent`, bucketSize)
+	pages := w.number(`select avg(pages)::int from (select pages from reads order by id desc limit $1) r`, bucketSize)
 	require.Positive(w.t, pages)
 	return pages
 }
@@ -197,6 +197,7 @@ func TestBucket_TableWithoutItFailsEarly(t *testing.T) {
 		w := newWorld(t, clients()[0])
 		w.exec(Schema)
 		w.exec(`alter table ` + table + ` drop column bucket`)
-		require.ErrorContains(t, w.tryOpen(w.url()), table+` has the columns of exactlyonce.Schema: ERROR: column "bucket"`)
+		err := w.tryOpen(w.url())
+		require.ErrorContains(t, err, table+` has the columns of exactlyonce.Schema: ERROR: column "bucket"`)
 	}
 }

@@ -190,10 +190,11 @@ func (*partLedger[Tx, C]) Close() error { return nil }
 func (l *partLedger[Tx, C]) beginEpoch(ctx context.Context) (*partEpoch, error) {
 	begun := &partEpoch{number: rand.Int64(), lock: lockOf(l.db.part, l.name, l.part.Group.String(), l.part.ID)}
 
-	// If an operator has changed the steps but not the bucket, no guard would find the row. So this also sets the bucket.
+	// If an operator has changed the steps but not the bucket, no guard would find the row. So this sets it too.
 	register := statement{
 		sql: l.db.sql(`insert into :part as p (handler, consumer_group, part, epoch) values ($1, $2, $3, $4)
-		on conflict (handler, consumer_group, part) do update set epoch = excluded.epoch, bucket = ` + bucketOf("p.steps") + `
+		on conflict (handler, consumer_group, part)
+		do update set epoch = excluded.epoch, bucket = ` + bucketOf("p.steps") + `
 		returning id, steps, coalesce(cast(position as text), ''), done`),
 		args: append(l.key(), begun.number),
 	}
