@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -30,6 +31,7 @@ func TestExample(t *testing.T) {
 		"JoinAndDeploy":         playJoinAndDeploy,
 		"Kill":                  playKill,
 		"AddedPartitions":       playAddedPartitions,
+		"LargeRecord":           playLargeRecord,
 		"Compaction":            playCompaction,
 		"AbortedTransactions":   playAbortedTransactions,
 		"ExpiredTransaction":    playExpiredTransaction,
@@ -145,6 +147,23 @@ func playAddedPartitions(t *testing.T, broker *kafkatest.Broker) {
 
 	p.produce(40)
 	p.requireExactlyOnce()
+}
+
+func playLargeRecord(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 1)
+	p.produce(10)
+
+	// One record in the middle of the log is eight times as large as the limit of a fetch.
+	large := p.records(1)
+	large[0].Value = bytes.Repeat([]byte("x"), 512<<10)
+	p.send(p.client(kgo.ProducerBatchCompression(kgo.NoCompression())), large)
+	p.expect(large)
+	p.produce(10)
+
+	// It is applied, and so are those behind it.
+	a := p.start("a")
+	p.requireExactlyOnce()
+	p.stop(a)
 }
 
 // While the fleet is stopped, compaction removes the records on both sides of the checkpoint.

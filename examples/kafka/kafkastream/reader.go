@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -15,6 +14,10 @@ import (
 )
 
 type page = consumer.Page[*kgo.Record]
+
+// fetchBytes limits a fetch, before decompression. The broker still sends a larger batch if it comes first, and each
+// client fetches only one partition, so no record is too large.
+const fetchBytes = 64 << 10
 
 // Open starts reading a partition after a position, which the consumer has checked against the bounds.
 func (s *Stream) Open(
@@ -28,7 +31,10 @@ func (s *Stream) Open(
 	// With the leader epoch of the last record, the client asks the broker whether that record is still in the log.
 	next := kgo.NewOffset().At(after.SequenceNumber() + 1).WithEpoch(epochOf(after))
 
-	client, err := kgo.NewClient(append(slices.Clone(s.options),
+	// The program's own options come later, so they can change the limit.
+	options := append([]kgo.Opt{kgo.FetchMaxPartitionBytes(fetchBytes)}, s.options...)
+
+	client, err := kgo.NewClient(append(options,
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{s.topic: {number: next}}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // The consumer decides what follows an offset that is out of range.
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),

@@ -6,6 +6,17 @@
 // Leader epochs reveal a truncated log even after it has grown back. But a restore of the whole cluster can reuse the
 // epochs too, if a broker was restarted since the backup. After such a restore, keep the producers stopped until
 // the consumers have started, and have seen that the log is shorter.
+//
+// # Memory and rate
+//
+// Each partition's reader holds one decompressed fetch, which [consumer.Options].BufferBytes does not count. So a fetch
+// is limited to 64 KiB, instead of the client's 1 MiB. On a backlog of zstd-compressed JSON in 48 partitions, with a
+// slow handler and the default BufferBytes, the live heap is then 100 MiB instead of 600 MiB. A batch of records that
+// exceeds the limit is still fetched whole.
+//
+// The price is that a partition gets only 64 KiB per round trip, which is 3 MB/s at 20 ms. With an empty handler on a
+// busy machine, 8 partitions of a local broker were read at two thirds of the rate, for the same CPU time per event.
+// If your handler is faster than that, and memory allows it, pass a larger [kgo.FetchMaxPartitionBytes] to [New].
 package kafkastream
 
 import (
