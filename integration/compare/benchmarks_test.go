@@ -63,6 +63,7 @@ var cases = []benchmarkCase{
 	{"concurrency", benchConcurrency},
 	{"outages", benchOutages},
 	{"exactly-once", benchExactlyOnce},
+	{"snapshots", benchSnapshots},
 	{"load-computing", benchComputing},
 	{"load-waiting", benchWaiting},
 	{"load-each", benchEach},
