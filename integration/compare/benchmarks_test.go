@@ -64,6 +64,7 @@ var cases = []benchmarkCase{
 	{"pipeline", benchPipeline},
 	{"outages", benchOutages},
 	{"exactly-once", benchExactlyOnce},
+	{"snapshots", benchSnapshots},
 	{"load-computing", benchComputing},
 	{"load-waiting", benchWaiting},
 	{"load-each", benchEach},
