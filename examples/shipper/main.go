@@ -115,7 +115,7 @@ func (p *pipeline) feed(ctx context.Context, r *consumer.Receiver[*azeventhubs.R
 			// A recreated hub numbers its events from 0 again, but has another generation.
 			id := fmt.Sprintf("%s/%s/%d", e.Position.Generation(), e.Partition.ID, e.Position.SequenceNumber())
 			select {
-			case p.queue <- entry{ID: id, Body: e.Value.Body, ack: e.Ack, owned: ctx}:
+			case p.queue <- entry{ID: id, Body: e.Value.Body, ack: e.Ack, owned: e.Context()}:
 			case <-ctx.Done():
 				return ctx.Err()
 			}
