@@ -55,6 +55,56 @@ func TestConcurrency_DividesKeysAmongCalls(t *testing.T) {
 	})
 }
 
+// There are only a few more keys than calls. Each call still gets a full batch.
+func TestConcurrency_FillsBatchesOfFewKeys(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const events = 50_000
+		var calls atomic.Int64
+		w.start(backlog(events, keys(20)), consumer.Batch(100, 0, func(ctx context.Context, all []event) error {
+			calls.Add(1)
+			pass(30*time.Millisecond + time.Duration(len(all))*200*time.Microsecond)
+			return w.record(ctx, all)
+		}), options{Concurrency: 16})
+
+		w.awaitHandled(events)
+		require.Less(t, calls.Load(), int64(events/85))
+	})
+}
+
+// Events arrive at a steady rate that the calls can sustain. None waits for much longer than a call takes.
+func TestConcurrency_KeepsLatencyLow(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		keys                    int64
+		every                   time.Duration
+		perCall, perEvent, want time.Duration
+	}{
+		// If a call got only a sixteenth of the waiting events, 800 would have to pile up, for 400 ms.
+		"batching saves time": {20, 500 * time.Microsecond, 30 * time.Millisecond, 0, 70 * time.Millisecond},
+
+		// The calls are busy for 89% of the time. If one took all waiting events, each would wait for the others.
+		"batching saves nothing": {1000, 700 * time.Microsecond, 0, 10 * time.Millisecond, 30 * time.Millisecond},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			const events = 6000
+			var late atomic.Int64
+			s, arrival := steady(test.every, keys(test.keys))
+			w.start(s, consumer.Batch(100, 5*time.Millisecond, func(ctx context.Context, all []event) error {
+				pass(test.perCall + time.Duration(len(all))*test.perEvent)
+				for _, e := range all {
+					if time.Since(arrival(e.Value)) > test.want {
+						late.Add(1)
+					}
+				}
+				return w.record(ctx, all)
+			}), options{Concurrency: 16})
+
+			w.awaitHandled(events)
+			require.Less(t, late.Load(), int64(events/10))
+		})
+	}
+}
+
 func TestConcurrency_FillsBatches(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ size, concurrency int }{{500, 8}, {100, 64}} {

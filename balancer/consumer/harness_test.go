@@ -442,6 +442,33 @@ func backlog(events int64, edits ...func(*event)) stream {
 	}}
 }
 
+// steady returns a stream in which an event arrives every so often, from 10 s on, and the time at which each does.
+func steady(every time.Duration, edits ...func(*event)) (_ stream, arrival func(n int64) time.Time) {
+	first := time.Now().Add(10 * time.Second)
+	arrival = func(n int64) time.Time { return first.Add(time.Duration(n) * every) }
+
+	return stream{open: func(_ context.Context, _ string, after tenure.Position) (reader, error) {
+		return func(ctx context.Context, limit int) (p page, _ error) {
+			n := after.SequenceNumber() + 1
+			select {
+			case <-time.After(time.Until(arrival(n))):
+			case <-ctx.Done():
+				return p, ctx.Err()
+			}
+
+			for ; !arrival(n).After(time.Now()) && len(p.Events) < limit; n++ {
+				after = tenure.At(n)
+				e := event{Value: n, Position: after}
+				for _, edit := range edits {
+					edit(&e)
+				}
+				p.Events = append(p.Events, e)
+			}
+			return p, nil
+		}, nil
+	}}, arrival
+}
+
 // keys spreads events over a number of keys.
 func keys(count int64) func(*event) {
 	return func(e *event) { e.Key = strconv.FormatInt(e.Value*7919%count, 10) }
