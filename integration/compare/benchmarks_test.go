@@ -61,6 +61,8 @@ var cases = []benchmarkCase{
 	{"kafka", benchKafka},
 	{"reading", benchReading},
 	{"concurrency", benchConcurrency},
+	{"batches", benchBatches},
+	{"checkpoints", benchCheckpoints},
 	{"outages", benchOutages},
 	{"exactly-once", benchExactlyOnce},
 	{"load-computing", benchComputing},

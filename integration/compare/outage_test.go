@@ -83,13 +83,21 @@ func joinSimulated[T any](
 	t *testing.T, etcd *etcdsim.Etcd, stream consumer.Stream[T], handler consumer.Handler[T], concurrency int,
 ) (stop func()) {
 	t.Helper()
+	return joinSimulatedWith(t, etcd, stream, handler, consumer.Options{Concurrency: concurrency})
+}
+
+// joinSimulatedWith is joinSimulated with any options but the member's.
+func joinSimulatedWith[T any](
+	t *testing.T, etcd *etcdsim.Etcd, stream consumer.Stream[T], handler consumer.Handler[T], options consumer.Options,
+) (stop func()) {
+	t.Helper()
 	client, _ := etcd.Client()
-	member := balancer.Options{
+	options.Options = balancer.Options{
 		OwnerID: strconv.FormatUint(rand.Uint64(), 36),
 		Logger:  zap.NewNop(),
 		Driver:  &driver.Config{Clock: testkit.Clock()},
 	}
-	c, err := consumer.New(client, stream, handler, &consumer.Options{Options: member, Concurrency: concurrency})
+	c, err := consumer.New(client, stream, handler, &options)
 	require.NoError(t, err)
 	return inBackground(t, c.Run)
 }
