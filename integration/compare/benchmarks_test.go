@@ -62,6 +62,8 @@ var cases = []benchmarkCase{
 	{"reading", benchReading},
 	{"concurrency", benchConcurrency},
 	{"pipeline", benchPipeline},
+	{"batches", benchBatches},
+	{"checkpoints", benchCheckpoints},
 	{"outages", benchOutages},
 	{"exactly-once", benchExactlyOnce},
 	{"snapshots", benchSnapshots},
