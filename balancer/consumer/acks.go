@@ -235,20 +235,13 @@ func (d *delivery[T]) unacknowledged() int {
 
 // awaitAcks waits until all events that were handed out are acknowledged. The delivery's loop must have returned.
 func (d *delivery[T]) awaitAcks() {
-	// If reading has failed, there is no drain whose timeout would end the wait.
-	timeout := time.NewTimer(d.options.DrainTimeout)
-	defer timeout.Stop()
-
 	for d.unacknowledged() > 0 {
 		select {
 		case <-d.changed:
-			continue
 		case <-d.owned.Done():
-		case <-timeout.C:
+			d.log.Warn("events were not acknowledged, and will repeat", zap.Int("repeated_at_most", d.unacknowledged()))
+			return
 		}
-
-		d.log.Warn("events were not acknowledged, and will repeat", zap.Int("repeated_at_most", d.unacknowledged()))
-		return
 	}
 
 	// The last acknowledgement may not have reached the member yet. Without any, there may be no position to store.

@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/validate"
 )
@@ -34,10 +37,10 @@ import (
 //
 // # Stopping
 //
-// When the partition moves or the consumer stops, Receive returns [ErrClosed]. run should then flush what it holds,
-// and return that error or nil. The consumer waits for the remaining acknowledgements, so a rebalance or a shutdown
-// repeats no events, provided that all this takes less than the drain timeout. ctx stays valid until then: it is
-// canceled only when that timeout expires, when the ownership ends, or by the stall limit.
+// When the partition moves, the consumer stops or reading has to start over, Receive returns [ErrClosed]. run should
+// then flush what it holds, and return that error or nil. The consumer waits for the remaining acknowledgements, so a
+// rebalance or a shutdown repeats no events, provided that all this takes less than the drain timeout. ctx stays valid
+// until then: it is canceled only when that timeout expires, when the ownership ends, or by the stall limit.
 //
 // # Failures
 //
@@ -45,7 +48,8 @@ import (
 // with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. That, a crash or a drain timeout
 // repeats all events from the oldest one that was not acknowledged, even later ones that were. A crash also repeats
 // those that the stored checkpoint did not cover yet: at most one CheckpointInterval's worth, or
-// [Options].CheckpointCount.
+// [Options].CheckpointCount. Receive waits for the checkpoint when that count is reached, but Ack does not, so the
+// events that run holds at that moment come on top.
 //
 // The consumer neither retries nor skips an event that run has received. To ignore one, acknowledge it. An event that
 // stays unacknowledged for half the drain timeout although a later one is acknowledged is logged as a slow call, and
@@ -60,7 +64,7 @@ import (
 //     idle. So acknowledge something early, or each step of a rollout waits for it. An event on which run always fails
 //     is no excuse.
 //   - StallLimit restarts a partition that has events to receive or to acknowledge, but whose oldest one has not been
-//     acknowledged for that long.
+//     acknowledged for that long. Once the receiver is closed, the drain timeout applies instead.
 //   - SkipAfter and [Handler.OnSkip] apply only to events that cannot be decoded.
 //   - Concurrency must not be above 1: start your own goroutines.
 //
@@ -128,7 +132,8 @@ func (r *Receiver[T]) StartAfter(at tenure.Position) error {
 	}
 
 	// As after a reset, "earliest" is whatever the stream still has, and the events before that are not reported as lost.
-	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Skips: r.start.State.Skips}
+	// The count of consecutive skips starts over, because those after the snapshot are read and counted again.
+	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Blocked: r.start.State.Blocked}
 	r.start = driver.Progress{Position: at, State: state}
 	return nil
 }
@@ -229,9 +234,16 @@ func (o *ownership[T]) runLoop(stored driver.Progress) error {
 		available: make(chan struct{}, 1),
 	}
 
+	// If reading fails, the receiver closes although the member does not drain, and the delivery no longer watches the
+	// stall limit. Without a timeout of its own, a handler that waits for its destination could keep the partition
+	// forever.
+	timeout := time.AfterFunc(math.MaxInt64, func() { o.run.Abort(balancer.ErrDrainTimeout) })
+	defer timeout.Stop()
+
 	delivered := make(chan error, 1)
 	go func() {
 		err := o.deliverToReceiver(stored)
+		timeout.Reset(o.consumer.options.DrainTimeout)
 		stop(err)
 		delivered <- err
 	}()

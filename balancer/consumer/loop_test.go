@@ -187,6 +187,59 @@ func TestLoop_DrainTimeoutRepeatsFromMissingAcknowledgement(t *testing.T) {
 	})
 }
 
+func TestLoop_IgnoresAcknowledgementsAfterCancellation(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The function acknowledges its second event only because the stall limit has canceled the request.
+		first := make(chan int64, 10)
+		h := consumer.Loop(func(ctx context.Context, r *receiver) error {
+			events := (&loopCall{receiver: r, w: w, ctx: ctx}).receive(2)
+			first <- events[0].Value
+			events[0].Ack()
+
+			<-ctx.Done()
+			events[1].Ack()
+			return ctx.Err()
+		})
+
+		// The mark of the first event is still pending then, and must not cover the second.
+		limits := balancer.Options{StallLimit: 8 * time.Second, CheckpointInterval: time.Minute}
+		w.start(backlog(100), h, options{Options: limits})
+
+		require.EqualValues(t, 0, <-first)
+		require.EqualValues(t, 1, <-first)
+	})
+}
+
+func TestLoop_DrainTimeoutAppliesAfterReadingHasFailed(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The stream fails for good after its first page.
+		failing := stream{open: func(context.Context, string, tenure.Position) (reader, error) {
+			hasRead := false
+			return func(context.Context, int) (page, error) {
+				if hasRead {
+					return page{}, tenure.Permanent(errBroken)
+				}
+
+				hasRead = true
+				return page{Events: []event{{Position: tenure.At(0)}}}, nil
+			}, nil
+		}}
+
+		// The function waits for its destination, and so does not notice that the receiver is closed.
+		_, call, calls := w.startLoop(failing, options{})
+		call.receive(1)
+		<-call.Draining()
+
+		pass(24 * time.Second)
+		require.NoError(t, call.ctx.Err())
+
+		// The member does not drain, but the timeout ends the wait all the same.
+		pass(2 * time.Second)
+		require.ErrorIs(t, context.Cause(call.ctx), balancer.ErrDrainTimeout)
+		require.Equal(t, []int64{0}, valuesOf((<-calls).receive(1)))
+	})
+}
+
 func TestLoop_FailureRestartsWithoutWaiting(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		_, first, calls := w.startLoop(backlog(100), options{})
@@ -406,6 +459,54 @@ func TestStartAfter_ReplacesCheckpoint(t *testing.T) {
 			require.Equal(t, stored{SequenceNumber: c.first - 1, Stream: "new"}, w.checkpoint())
 		})
 	}
+}
+
+func TestStartAfter_UndecodableEventBlocksNoRollout(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		undecodable := func(e *event) {
+			if e.Value == 5 {
+				e.Err = errBroken
+			}
+		}
+
+		// The old version has worked, and is now blocked.
+		old := w.start(backlog(10, undecodable), w.each(nil), options{})
+		w.await("the partition is blocked", func() bool { return len(w.logged("event failed")) >= 3 })
+		require.NoError(t, old.stop())
+
+		// Its successor starts at the same event, and has the same excuse as any other handler.
+		next, call, _ := w.startLoop(backlog(10, undecodable), options{})
+		require.NoError(t, call.StartAfter(tenure.At(4)))
+
+		_, err := call.receiveWithin(10 * time.Second)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NoError(t, next.Ready())
+	})
+}
+
+func TestStartAfter_CountsRepeatedSkipsOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		undecodable := func(e *event) {
+			if e.Value == 5 || e.Value == 6 {
+				e.Err = tenure.Permanent(errBroken)
+			}
+		}
+
+		// The two events after the snapshot are skipped, which is the limit.
+		p, call, _ := w.startLoop(backlog(7, undecodable), options{MaxConsecutiveSkips: 2})
+		require.NoError(t, call.StartAfter(tenure.At(4)))
+		_, _ = call.receiveWithin(time.Second)
+		require.Equal(t, []int64{5, 6}, w.skipped())
+
+		// The next owner starts at the same snapshot, and gets past them too.
+		p.crash()
+		_, call, _ = w.startLoop(backlog(8, undecodable), options{MaxConsecutiveSkips: 2})
+		require.NoError(t, call.StartAfter(tenure.At(4)))
+
+		events, err := call.receiveWithin(time.Second)
+		require.NoError(t, err)
+		require.Equal(t, []int64{7}, valuesOf(events))
+	})
 }
 
 func TestStartAfter_PausesIfStreamWasTruncated(t *testing.T) {
