@@ -380,5 +380,10 @@ func (r *reader) deliver(e *event) delivered {
 		}
 	}
 
+	// Receive deletes the record of a skip before it returns the event.
+	if r.stream.m.program.isLoop() && !e.isUndecodable {
+		e.log.succeeded[one.Position.WithGeneration(*r.run.stamp)] = true
+	}
+
 	return one
 }

@@ -41,6 +41,9 @@ type eventLog struct {
 	backups         []database
 	databaseChanges int
 
+	latestLoop *loop           // or nil
+	snapshot   tenure.Position // of the latest event that a Loop has handled
+
 	wasBlocked bool // The latest claim has found the checkpoint's field Blocked.
 
 	skips, skipsInARow int
@@ -57,7 +60,8 @@ type eventLog struct {
 
 // run is what one delivery of one ownership has done.
 type run struct {
-	owned <-chan struct{} // closed when it ends; nil before its first call, and with a StallLimit
+	owned <-chan struct{} // closed when it ends; nil before its first call, and if calls have a deadline
+	loop  *loop           // nil for other handlers
 
 	reader       *reader // the latest one, or nil
 	stamp        *string // the generation that it has used so far, or nil
@@ -146,7 +150,9 @@ func (e *event) isOwed() bool   { return e.state == statePending && e.fate == fa
 // awaitsRetry reports whether the event's owner may be right not to call it now.
 func (e *event) awaitsRetry() bool {
 	l := e.log
-	return l.currentRun().failing[e] != nil || l.world().now() < e.due || (e.isUndecodable && e.state == statePending)
+	isUnsettled := e.state == statePending || e.mayBeSkippedAgain()
+
+	return l.currentRun().failing[e] != nil || l.world().now() < e.due || (e.isUndecodable && isUnsettled)
 }
 
 // mustPrecede reports whether a later event has to wait for this one.
@@ -227,6 +233,8 @@ func (c *consumers) newRunner(m *member) (runner, error) {
 		handler = consumer.Batch(in.batchSize(), in.BatchWait.get(), batch)
 	case "ledger":
 		handler = consumer.WithLedger(in.batchSize(), in.BatchWait.get(), m.openLedger)
+	case "window", "flush":
+		handler = consumer.Loop(m.runLoop)
 	}
 
 	return consumer.New(m.process.client, stream{m}, handler.OnSkip(m.onSkip), &consumer.Options{
@@ -377,12 +385,15 @@ func (c *eventCall) begin(all, fresh []delivered) (end func()) {
 		r.retriedAt = c.began
 	}
 
-	return func() {
-		r.calls = slices.DeleteFunc(r.calls, func(other *eventCall) bool { return other == c })
-		r.calledAt = c.by.process.w.now()
-		if !c.isRetry {
-			r.firstCallAt = r.calledAt
-		}
+	return c.leaveRun
+}
+
+func (c *eventCall) leaveRun() {
+	r := c.run
+	r.calls = slices.DeleteFunc(r.calls, func(other *eventCall) bool { return other == c })
+	r.calledAt = c.by.process.w.now()
+	if !c.isRetry {
+		r.firstCallAt = r.calledAt
 	}
 }
 
@@ -819,7 +830,11 @@ func (l *eventLog) isStuck(e *event) bool {
 		return true
 	}
 
-	if e.state != statePending || !e.poison.isLasting() {
+	if l.failsLoop(e) {
+		return true
+	}
+
+	if (e.state != statePending && !e.mayBeSkippedAgain()) || !e.poison.isLasting() {
 		return false
 	}
 
@@ -857,6 +872,10 @@ func (c *consumers) remaining(p *partition) (n int, isStuck bool) {
 		if slices.Contains(due, l.numbered(r.SequenceNumber)) {
 			n -= min(r.Attempts, l.program().SkipAfter)
 		}
+	}
+
+	if n > 0 || !isStuck {
+		n += count(l.events, (*event).mayBeSkippedAgain)
 	}
 
 	if c.hasInput() || l.isAttended {

@@ -91,6 +91,7 @@ type call struct {
 	p     *partition
 	token int64
 	began time.Duration
+	slack time.Duration // by which it may exceed the stall limit, if it is the request of a Loop
 
 	fault *fault // that has hit it, or nil
 }
@@ -166,7 +167,7 @@ const stallGrace = 5 * time.Second
 // hasStalled reports whether the call has taken as long as Options.StallLimit.
 func (c *call) hasStalled() bool {
 	limit := c.by.options.StallLimit
-	return limit > 0 && c.by.process.w.now()-c.began >= limit
+	return limit > 0 && c.by.process.w.now()-c.began >= limit+c.slack
 }
 
 var (

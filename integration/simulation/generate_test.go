@@ -199,7 +199,8 @@ func (g *generator) consumer() groupSpec {
 		Partitions: 1 + g.random.IntN(5),
 		Unlisted:   g.oneIn(12),
 		Program: program{
-			Handler:             pick(g, "", "batch", "ledger"),
+			Handler:             pick(g, "", "batch", "ledger", pick(g, "window", "flush")),
+			Snapshots:           g.oneIn(2),
 			Bounds:              !g.oneIn(3),
 			Blocks:              g.oneIn(2),
 			Dense:               g.oneIn(6),

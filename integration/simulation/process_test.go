@@ -40,6 +40,11 @@ func (p program) with(r release) program {
 		}
 	}
 
+	// A Loop starts its own goroutines.
+	if p.isLoop() {
+		p.Concurrency = 0
+	}
+
 	return p
 }
 

@@ -21,7 +21,11 @@ func (c *eventCall) checkStart(all, fresh []delivered) {
 	c.retriesLeaveCallsToOthers()
 	c.outagesSpaceRetries()
 	c.failedBatchesAreHalved()
+	c.checkEvents(all, fresh)
+}
 
+// checkEvents checks the events of a call, or those that a Loop has received.
+func (c *eventCall) checkEvents(all, fresh []delivered) {
 	for _, one := range all {
 		c.p.log.runsHaveOneGeneration(c.run, c.by, one.Position)
 		if e := one.Value; e.fate == fateOwed || e.fate == fatePassed {
@@ -75,6 +79,10 @@ func (c *consumers) checkPeriodically() {
 			l.idlePollsCheckBounds()
 			l.blockedReadersAreReplaced()
 			l.disorderPauses()
+
+			if lp := l.currentRun().loop; lp != nil {
+				lp.stuckLoopsAreCanceled()
+			}
 		}
 	}
 }
@@ -98,6 +106,11 @@ func (c *eventCall) coveredEventsAreNotDelivered(e *event) {
 // An event is repeated only if a crash, a fault of etcd or an operator came within a CheckpointInterval of its call. So
 // joins, leaves and deploys repeat nothing.
 func (c *eventCall) repeatsHaveExcuse(e *event) {
+	// A Loop's checkpoint covers a skip only once the earlier events are acknowledged, and its snapshot has no skips.
+	if c.by.program.isLoop() && e.state == stateSkipped && e.settled.by != nil {
+		return
+	}
+
 	if e.state != statePending && (e.settled.by == nil || !c.p.mayForgetMark(e.settled)) {
 		c.world().violatedf(c.p, "%v gets %v, which was settled at %v", c.by, e, e.settled.at)
 	}
@@ -108,6 +121,11 @@ func (c *eventCall) crashesRepeatLittle(e *event) {
 	limit := c.by.program.CheckpointCount
 	if e.state != stateHandled || limit == 0 || len(c.p.takenAway) > 0 || c.by.program.hasLedger() {
 		return
+	}
+
+	// Receive waits for the checkpoint that is due, but the events that a Loop holds can be acknowledged meanwhile.
+	if lp := e.log.runOf(e.token).loop; lp != nil {
+		limit += lp.by.program.window() - 1
 	}
 
 	repeats := count(e.log.events, func(other *event) bool {
@@ -254,7 +272,7 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 func (l *eventLog) mayBeRestarting() bool {
 	w, p := l.world(), l.p
 	if owned := l.currentRun().owned; owned != nil && !isClosed(owned) {
-		return false
+		return l.currentRun().loop.isEnding()
 	}
 
 	since := w.now() - maxBackoff - 5*time.Second
@@ -282,6 +300,7 @@ func (l *eventLog) isBlockedByLostEvent() bool {
 func (l *eventLog) failuresAreReported() {
 	w, r := l.world(), l.currentRun()
 	isFailing := len(r.failing) > 0 && r.failuresInARow > 0 && r.succeededAt < w.now()-tick
+	isFailing = isFailing || (r.loop != nil && r.loop.failedAt > 0)
 	if w.persists(r, time.Minute, isFailing && l.p.group.records["condition/"+l.p.id] == "") {
 		w.violatedf(l.p, "%v reports nothing", l.p.owner)
 	}
@@ -397,6 +416,7 @@ func (e *event) skipsAreRecorded() {
 }
 
 // Only a success of the same event deletes the record of a skip, and not one of another generation with its number.
+// For a Loop, it is enough that the event can be decoded.
 func (l *eventLog) skipRecordsStay(key string, skip groups.SkippedEvent) {
 	number, _ := strconv.ParseInt(key[strings.LastIndex(key, "/")+1:], 10, 64)
 	at := tenure.At(number)

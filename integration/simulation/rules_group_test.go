@@ -334,7 +334,8 @@ func (m *member) lacksProof() bool {
 func (c *call) hungCallsFailLiveness() {
 	p, w := c.by.process, c.world()
 	limit := c.by.options.StallLimit
-	isHung := limit > 0 && w.now()-c.began > limit+stallGrace+time.Minute+tick && c.by.group.spec.Kind != kindPlain
+	took := w.now() - c.began - c.slack
+	isHung := limit > 0 && took > limit+stallGrace+time.Minute+tick && c.by.group.spec.Kind != kindPlain
 	if isHung && c.by.isLive() && !p.suspended.overlap(c.began, w.now()) && c.by.alive() == nil {
 		w.violatedf(c.p, "%v is alive", c.by)
 	}
@@ -412,7 +413,10 @@ func (g *group) membersBecomeReady() {
 
 func (p *partition) blocksRollout() bool {
 	isStillBlocked := p.log != nil && p.log.wasBlocked && p.log.checkpoint.State.Blocked
-	return p.isStuck() && !isStillBlocked
+
+	// An event on which a Loop always fails is no excuse.
+	failsLoop := p.log != nil && slices.ContainsFunc(p.log.events, p.log.failsLoop)
+	return p.isStuck() && (!isStillBlocked || failsLoop)
 }
 
 // No error fails a liveness probe, and a hung call no longer does once it has returned.

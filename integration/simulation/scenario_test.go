@@ -62,8 +62,9 @@ const (
 // program is what a deploy can change. The options are those of packages consumer and job.
 type program struct {
 	// Handler is consumer.Each or job.Whole by default. A consumer's can also be "batch", a job's "steps" or
-	// "interruptible", and either's "ledger".
-	Handler string `json:",omitzero"`
+	// "interruptible", and either's "ledger". "window" and "flush" are the two programs with a consumer.Loop.
+	Handler   string `json:",omitzero"`
+	Snapshots bool   `json:",omitzero"` // "flush" starts after its snapshot, if the steps permit that.
 
 	Bounds bool `json:",omitzero"` // The stream has bounds and a generation.
 	Blocks bool `json:",omitzero"` // It has a reader that waits for events, instead of consumer.Poll.
@@ -75,6 +76,7 @@ type program struct {
 }
 
 func (p program) hasLedger() bool           { return p.Handler == "ledger" }
+func (p program) isLoop() bool              { return p.Handler == "window" || p.Handler == "flush" }
 func (p program) concurrency() int          { return max(p.Concurrency, 1) }
 func (p program) maxSkips() int             { return cmp.Or(p.MaxConsecutiveSkips, 10) }
 func (p program) maxAttempts() int          { return cmp.Or(p.MaxAttempts, 10) }
@@ -86,6 +88,15 @@ func (p program) batchSize() int {
 	}
 
 	return max(p.BatchSize, 1)
+}
+
+// window returns the most events that a Loop holds, counted from the oldest one that is not acknowledged.
+func (p program) window() int {
+	if p.Handler == "window" {
+		return 2 * p.batchSize()
+	}
+
+	return p.batchSize()
 }
 
 // input is a group's work.

@@ -1,0 +1,346 @@
+package simulation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// This file has two programs that own their loops, and the model of their acknowledgements. Each request to the
+// dependency is a call. An event counts as handled once it and all earlier ones are acknowledged, because a Loop may
+// repeat it until then.
+
+type received = consumer.Received[*event]
+
+// loop is one call of the function of a consumer.Loop.
+type loop struct {
+	ctx      context.Context
+	receiver *consumer.Receiver[*event]
+	by       *member
+	log      *eventLog
+	run      *run
+
+	held       []*heldEvent  // from the oldest one that is not acknowledged
+	advancedAt time.Duration // when that has last changed, or the call began
+
+	failedAt time.Duration // when the function has returned the error of a request, or 0
+	delay    time.Duration // that this has requested
+}
+
+// heldEvent is an event that a loop has received.
+type heldEvent struct {
+	received
+
+	receivedAt time.Duration
+	isAcked    bool
+}
+
+func (lp *loop) world() *world { return lp.log.world() }
+func (lp *loop) token() int64  { return lp.receiver.Partition.FencingToken }
+
+// runLoop is the function of each Loop.
+func (m *member) runLoop(ctx context.Context, r *consumer.Receiver[*event]) error {
+	w := m.process.w
+	defer w.lock()()
+
+	l := m.group.partition(r.Partition.ID).log
+	lp := &loop{ctx: ctx, receiver: r, by: m, log: l, run: l.runOf(r.Partition.FencingToken), advancedAt: w.now()}
+	lp.loopDelaysAreKept(l.latestLoop)
+
+	l.latestLoop = lp
+	lp.run.loop = lp
+	lp.run.owned = ctx.Done()
+
+	// Whatever ends the run, a backoff may follow.
+	context.AfterFunc(ctx, func() {
+		defer w.lock()()
+		l.mayRestartAt = max(l.mayRestartAt, w.now()+lp.delay)
+	})
+
+	program := lp.ship
+	if m.program.Handler == "flush" {
+		program = lp.collect
+	}
+
+	err := program()
+	w.tracef("%v ends its loop of %v: %v", m, l.p, err)
+
+	if errors.Is(err, errFault) || errors.Is(err, errPanics) {
+		_, lp.delay = retry.ClassOf(err)
+		lp.failedAt = w.now()
+		m.failed(l.p)
+	}
+
+	return orPanic(err)
+}
+
+// ship sends each event in a request of its own, whose response acknowledges it. It returns without waiting for them.
+func (lp *loop) ship() error {
+	w, window := lp.world(), lp.by.program.window()
+
+	ctx, fail := context.WithCancelCause(lp.ctx)
+	defer fail(nil)
+
+	// Each request has a channel, which is closed once it and all earlier ones have ended.
+	var inFlight []chan struct{}
+
+	for {
+		if len(inFlight) == window {
+			w.unlocked(func() {
+				select {
+				case <-inFlight[0]:
+				case <-ctx.Done():
+				}
+			})
+		}
+
+		inFlight = slices.DeleteFunc(inFlight, func(ended chan struct{}) bool { return isClosed(ended) })
+		events, err := lp.receive(ctx, max(1, window-len(inFlight)))
+		if err != nil {
+			return err
+		}
+
+		for _, e := range events {
+			earlier := slices.Clone(inFlight)
+			ended := make(chan struct{})
+			inFlight = append(inFlight, ended)
+
+			// The function does not wait for the request, so no stall limit can take the partition from its process.
+			await := lp.send([]*heldEvent{e}, never, e.Ack)
+			w.after(0, func() {
+				defer close(ended)
+				err := await()
+
+				// If a bad event ended the run at once, the good ones before it might never get through.
+				for _, other := range earlier {
+					w.wait(other, never)
+				}
+
+				if err != nil {
+					fail(err)
+				}
+			})
+		}
+	}
+}
+
+// collect sends a batch once it is full, its first event has waited for long enough, or no more events come.
+func (lp *loop) collect() error {
+	w, in := lp.world(), lp.by.program
+	size := min(in.batchSize(), cmp.Or(lp.log.p.group.spec.Dependency.MaxEvents, in.batchSize()))
+
+	if err := lp.restoreSnapshot(); err != nil {
+		return err
+	}
+
+	for {
+		batch, err := lp.receive(lp.ctx, size)
+
+		timer, cancel := context.WithTimeout(lp.ctx, in.BatchWait.or(time.Second))
+		for err == nil && len(batch) < size {
+			var more []*heldEvent
+			more, err = lp.receive(timer, size-len(batch))
+			batch = append(batch, more...)
+		}
+
+		cancel()
+
+		// Once the receiver is closed, the drain timeout replaces the stall limit.
+		if len(batch) > 0 {
+			if err := lp.send(batch, w.drainTimeout(), lp.receiver.AckAll)(); err != nil {
+				return err
+			}
+		}
+
+		if errors.Is(err, consumer.ErrClosed) {
+			return nil
+		}
+	}
+}
+
+// restoreSnapshot starts after the latest batch, which the destination has stored together with its position.
+func (lp *loop) restoreSnapshot() error {
+	l := lp.log
+	if !l.hasSnapshots() || l.p.isFenced(lp.by, lp.token()) {
+		return nil
+	}
+
+	// The checkpoint may have passed skipped events and gaps, which are counted again, or have expired by now.
+	at := cmp.Or(l.snapshot, tenure.Earliest())
+	l.mayReportExpiry = l.mayReportExpiry || at != l.checkpoint.Position
+	l.skipsInARow = 0
+
+	return lp.receiver.StartAfter(at)
+}
+
+// hasSnapshots reports whether the program starts from snapshots. An operator's edits have no effect on such a program,
+// and the simulated operator cannot replace a snapshot.
+func (l *eventLog) hasSnapshots() bool {
+	in := l.p.group.spec.Program
+	return in.Handler == "flush" && in.Snapshots && in.Bounds && !l.world().scenario.has("reset", "skip", "truncate")
+}
+
+// receive calls Receive, and checks its events.
+func (lp *loop) receive(ctx context.Context, limit int) (_ []*heldEvent, err error) {
+	w, l := lp.world(), lp.log
+
+	var events []received
+	w.unlocked(func() { events, err = lp.receiver.Receive(ctx, limit) })
+	if err != nil {
+		return nil, err
+	}
+
+	var all []delivered
+	for _, e := range events {
+		all = append(all, e.Event)
+		lp.held = append(lp.held, &heldEvent{received: e, receivedAt: w.now()})
+	}
+
+	// Only events that cannot be decoded are skipped, so any other ends a series of skips.
+	l.skipsInARow = 0
+	lp.run.skipsInARow = 0
+
+	// To the rules about delivery, this is a call with all events that the loop holds.
+	c := lp.beginCall(lp.held)
+	defer c.end()
+
+	if !c.isVoid() {
+		w.tracef("%v receives %v %v", lp.by, l.p, c.events[len(c.events)-len(all):])
+		lp.receivesKeepLimitAndStart(all, limit)
+		c.checkEvents(all, all)
+
+		for _, one := range all {
+			one.Value.reopen()
+		}
+	}
+
+	return slices.Clone(lp.held[len(lp.held)-len(all):]), nil
+}
+
+func (lp *loop) beginCall(events []*heldEvent) *eventCall {
+	c := &eventCall{call: lp.by.beginCall(lp.ctx, lp.log.p, lp.token()), run: lp.run}
+	for _, e := range events {
+		c.events = append(c.events, e.Value)
+	}
+
+	return c
+}
+
+// send begins a request. await waits for its response, and then calls ack unless it has failed. See [call] for slack.
+func (lp *loop) send(events []*heldEvent, slack time.Duration, ack func()) (await func() error) {
+	w, l, r := lp.world(), lp.log, lp.run
+
+	// The events may have waited since Receive, so it is up to the program to read the trust clock.
+	_ = lp.ctx.Err()
+
+	c := lp.beginCall(events)
+	c.slack = slack
+	r.calls = append(r.calls, c)
+
+	var all []delivered
+	for _, e := range events {
+		all = append(all, e.Event)
+	}
+
+	faults := l.faultsOf(all)
+
+	return func() error {
+		defer c.end()
+		defer c.leaveRun()
+
+		err := c.request(len(events), faults...)
+		if !lp.mayBeInterrupted() {
+			c.callsAreNotInterrupted()
+		}
+
+		switch {
+		case c.isVoid():
+			// A destination's client may acknowledge even a request that was canceled.
+			w.tracef("%v sends %v %v: void (%v)", lp.by, l.p, c.events, context.Cause(lp.ctx))
+			if err = c.abandon(); err == nil {
+				ack()
+			}
+
+		case err != nil:
+			w.tracef("%v sends %v %v: fails %q", lp.by, l.p, c.events, c.fault.how)
+
+		default:
+			w.tracef("%v sends %v %v: done", lp.by, l.p, c.events)
+			lp.acknowledged(c, events)
+			ack()
+		}
+
+		return err
+	}
+}
+
+// mayBeInterrupted reports whether the function has failed, or the oldest event may have reached the stall limit.
+func (lp *loop) mayBeInterrupted() bool {
+	limit := lp.by.options.StallLimit
+	waited := lp.world().now() - max(lp.advancedAt, lp.held[0].Value.publishedAt)
+
+	return lp.failedAt > 0 || (isTimeout(context.Cause(lp.ctx)) && limit > 0 && waited >= limit)
+}
+
+// acknowledged updates the model after a request has succeeded.
+func (lp *loop) acknowledged(c *eventCall, events []*heldEvent) {
+	for _, e := range events {
+		e.isAcked = true
+	}
+
+	for len(lp.held) > 0 && lp.held[0].isAcked {
+		e := lp.held[0]
+		lp.held = lp.held[1:]
+		lp.advancedAt = lp.world().now()
+
+		// Receive deletes the record of an earlier skip, so none may be left.
+		e.Value.history = history{state: stateHandled, settled: c.outcome(), token: c.token, hadSkipRecord: true}
+		lp.log.snapshot = e.Position
+		lp.by.hasSucceeded = true
+		lp.by.mayHaveWorked = true
+	}
+
+	lp.world().happened("success", c.p)
+}
+
+// mayBeSkippedAgain reports whether a Loop's checkpoint is still before a skipped event, so that the next run reads it.
+func (e *event) mayBeSkippedAgain() bool {
+	return e.state == stateSkipped && e.fate != fateGone && e.log.program().isLoop() && !e.log.covers(e)
+}
+
+// isEnding reports whether the consumer gives the loop no more events, but is still waiting for it. lp may be nil.
+func (lp *loop) isEnding() bool {
+	return lp != nil && isClosed(lp.receiver.Draining()) && !isClosed(lp.ctx.Done())
+}
+
+// failsLoop reports whether a Loop will always fail on an event, or on one that may be in the same batch.
+func (l *eventLog) failsLoop(e *event) bool {
+	in := l.program()
+	if !in.isLoop() || e.state != statePending {
+		return false
+	}
+
+	room := 1
+	if in.Handler == "flush" {
+		room = in.batchSize()
+	}
+
+	for _, other := range l.events[e.index:] {
+		switch {
+		case room == 0:
+			return false
+		case other.poison.isLasting() && other.poison.how.hitsHandler():
+			return true
+		case other.poison == nil && other.fate == fateOwed:
+			room--
+		}
+	}
+
+	return false
+}
