@@ -87,7 +87,7 @@ func concurrency() []Defect {
 			`f.soonest.Before(f.due)`, `false`,
 		), Finder{consumer, "TestOutage_IsProbedWithoutLoad"}},
 		{"A partition with events to handle counts as idle", delivery("readiness.go",
-			`isCaughtUp && events == 0`, `isCaughtUp && events >= 0`,
+			`events+d.window.size() == 0`, `events+d.window.size() >= 0`,
 		), Finder{consumer, "TestReady_NotIfNothingCanBeProcessed"}},
 		{"Broken processes excuse each other", delivery("readiness.go",
 			` && d.run.HasBeenReady())`, `)`,

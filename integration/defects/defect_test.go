@@ -24,7 +24,9 @@ func edit(of, file, before, after string) build.Edit {
 
 // All returns all defects.
 func All() []Defect {
-	byArea := slices.Concat(concurrency(), starts(), exactlyOnce(), jobs(), planning(), checks(), directories(), gateway())
+	byArea := slices.Concat(
+		concurrency(), loops(), starts(), exactlyOnce(), jobs(), planning(), checks(), directories(), gateway(),
+	)
 
 	return slices.Concat(byArea, []Defect{
 		{"Trust starts when the response to a lease renewal arrives, not when the request was sent", []build.Edit{

@@ -1,0 +1,27 @@
+package defects
+
+import "github.com/tenure-go/tenure/integration/internal/build"
+
+// loops returns the defects in handlers that own their loop.
+func loops() []Defect {
+	const consumer = "balancer/consumer"
+	delivery := func(file, before, after string) []build.Edit {
+		return []build.Edit{edit(consumer, file, before, after)}
+	}
+
+	return []Defect{
+		{"A checkpoint covers events that are received but not acknowledged", delivery("checkpoint.go",
+			`	if d.window.size() > 0 {`, `	if false {`,
+		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
+		{"A drain does not wait for acknowledgements", delivery("loop.go",
+			`		d.awaitAcks()
+`, ``,
+		), Finder{consumer, "TestLoop_DrainWaitsForAcknowledgements"}},
+		{"A later acknowledgement advances the position", delivery("acks.go",
+			`	if joined.from > w.from {`, `	if false {`,
+		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
+		{"An acknowledgement counts although the context is canceled", delivery("acks.go",
+			`	if runstate.IsCanceled(d.owned) {`, `	if runstate.IsCanceled(d.owned) && false {`,
+		), Finder{consumer, "TestLoop_IgnoresAcknowledgementsAfterCancellation"}},
+	}
+}
