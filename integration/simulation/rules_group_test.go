@@ -278,7 +278,16 @@ func (g *group) checksDrainAtMostHalf() {
 
 	// Members that are merely unsteady keep what they have, which may be nothing.
 	drained := count(members, func(m *member) bool { return m.share() == 0 && m.health() == groups.Failing })
-	if w.persists(g, 5*time.Second, isPlain && len(g.partitions) >= len(members) && drained > len(members)/2) {
+
+	// A cordoned member keeps its partitions too, so the others cannot get those.
+	available := len(g.partitions)
+	for _, m := range g.members {
+		if m.isLive() && !m.isEligible() {
+			available -= m.share()
+		}
+	}
+
+	if w.persists(g, 5*time.Second, isPlain && available >= len(members) && drained > len(members)/2) {
 		w.violatedf(nil, "%d have nothing: %v", drained, g)
 	}
 }
@@ -334,7 +343,8 @@ func (m *member) lacksProof() bool {
 func (c *call) hungCallsFailLiveness() {
 	p, w := c.by.process, c.world()
 	limit := c.by.options.StallLimit
-	isHung := limit > 0 && w.now()-c.began > limit+stallGrace+time.Minute+tick && c.by.group.spec.Kind != kindPlain
+	took := w.now() - c.began - c.slack
+	isHung := limit > 0 && took > limit+stallGrace+time.Minute+tick && c.by.group.spec.Kind != kindPlain
 	if isHung && c.by.isLive() && !p.suspended.overlap(c.began, w.now()) && c.by.alive() == nil {
 		w.violatedf(c.p, "%v is alive", c.by)
 	}
@@ -412,7 +422,10 @@ func (g *group) membersBecomeReady() {
 
 func (p *partition) blocksRollout() bool {
 	isStillBlocked := p.log != nil && p.log.wasBlocked && p.log.checkpoint.State.Blocked
-	return p.isStuck() && !isStillBlocked
+
+	// An event on which a Loop always fails is no excuse.
+	failsLoop := p.log != nil && slices.ContainsFunc(p.log.events, p.log.failsLoop)
+	return p.isStuck() && (!isStillBlocked || failsLoop)
 }
 
 // No error fails a liveness probe, and a hung call no longer does once it has returned.
