@@ -257,6 +257,11 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 		return
 	}
 
+	// An owner learns that an undecodable event is gone only when it reads again, after its backoff.
+	if e := l.reportedEvent(); e != nil && e.isUndecodable && e.fate == fateGone {
+		return
+	}
+
 	// In an outage, an event that has failed in an earlier run waits for its turn like any other retry.
 	waits := func(e *event) bool {
 		return e.awaitsRetry() || (e.isOwed() && e.failedAt > 0 && r.isInOutage(l.p.owner.program))
