@@ -12,6 +12,8 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/internal/runstate"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
@@ -29,6 +31,8 @@ type ackWindow struct {
 	ahead  []seqset.Range  // the events that earlier owners had handled when the window was last empty
 
 	acked []ackedRange // after from; ascending, and never adjacent
+
+	skipRecords []groups.SkippedEvent // of the next events, which wait until they are deleted
 
 	waitingSince time.Time // when from last advanced, or events arrived after that; zero if there are none
 	offeredSince time.Time // when Receive last took events, or some became ready after that; zero if none is
@@ -108,14 +112,6 @@ func (d *delivery[T]) handOut(limit int) []Received[T] {
 	signal(d.changed)
 	signal(d.roomFreed)
 
-	// An acknowledgement cannot wait for etcd, so the records of earlier skips go now. No checkpoint covers these events
-	// yet, so after a crash they are delivered again.
-	if records := d.skippedAmong(events); len(records) > 0 {
-		if err := d.deleteSkipped(records, func() {}); err != nil {
-			return nil // That has ended the run.
-		}
-	}
-
 	received := make([]Received[T], len(events))
 	for i, e := range events {
 		received[i] = Received[T]{Event: e, receipt: receipt[T]{delivery: d, index: first + i, position: e.Position}}
@@ -140,7 +136,15 @@ func (d *delivery[T]) take(limit int) (events []Event[T], first int) {
 		return nil, 0
 	}
 
+	// An acknowledgement cannot wait for etcd, so the records of earlier skips are deleted before their events are handed
+	// out. No checkpoint covers these yet, so after a crash they are delivered again.
 	w := &d.window
+	if w.skipRecords = d.skippedAmong(call.Events); len(w.skipRecords) > 0 {
+		d.schedule.Withdraw(call)
+		signal(d.changed)
+		return nil, 0
+	}
+
 	if w.size() == 0 {
 		at := d.current()
 		w.before = at.Position
@@ -157,6 +161,21 @@ func (d *delivery[T]) take(limit int) (events []Event[T], first int) {
 	d.failures.skipsInARow = 0
 
 	return call.Events, first
+}
+
+// forgetSkips is the task that deletes the window's skip records.
+func (d *delivery[T]) forgetSkips() error {
+	d.mu.Lock()
+	records := d.window.skipRecords
+	d.window.skipRecords = nil
+
+	for _, record := range records {
+		delete(d.skipped, record.SequenceNumber)
+	}
+
+	d.mu.Unlock()
+
+	return d.deleteSkipped(records, func() {})
 }
 
 // acknowledge changes the window, and marks the progress if its oldest event has changed.
@@ -202,25 +221,32 @@ func (d *delivery[T]) nack(at tenure.Position, cause error) {
 
 	// During a drain, the member does not log why a run has ended.
 	d.log.Warn("event failed (will retry)", positionField(at), zap.Error(cause))
-	d.run.Abort(fmt.Errorf("event %d: %w", at.SequenceNumber(), cause))
+
+	// The cause is not wrapped. If it matched tenure.ErrOwnershipLost, as the error of a fenced destination may, the
+	// member would take it for its own, and claim the partition again without a backoff.
+	d.run.Abort(retry.WithClassOf(fmt.Errorf("event %d: %s", at.SequenceNumber(), cause.Error()), cause))
 }
 
-// dateWindow starts the window's clocks if they are due to run. The caller holds d.mu.
+// dateWindow starts and stops the window's clocks. The caller holds d.mu.
 func (d *delivery[T]) dateWindow(now time.Time) {
 	w := &d.window
 
+	// While the consumer holds events back, as when etcd is out of space, the handler is not to blame.
 	ready, _ := d.schedule.Ready()
-	if w.waitingSince.IsZero() && ready+w.size() > 0 {
-		w.waitingSince = now
+	isOffered := ready > 0 && d.mayCall()
+
+	w.waitingSince = holdsSince(w.waitingSince, isOffered || w.size() > 0, now)
+	w.offeredSince = holdsSince(w.offeredSince, isOffered, now)
+	w.passedSince = holdsSince(w.passedSince, len(w.acked) > 0, now)
+}
+
+// holdsSince returns since when a condition holds, or zero if it does not. began is the previous result.
+func holdsSince(began time.Time, holds bool, now time.Time) time.Time {
+	if !holds {
+		return time.Time{}
 	}
 
-	if w.offeredSince.IsZero() && ready > 0 {
-		w.offeredSince = now
-	}
-
-	if w.passedSince.IsZero() && len(w.acked) > 0 {
-		w.passedSince = now
-	}
+	return cmp.Or(began, now)
 }
 
 // observeWindow adds to seen whether an acknowledgement is missing, or the handler has stalled. The caller holds d.mu.

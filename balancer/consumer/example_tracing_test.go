@@ -82,7 +82,7 @@ func (c slogCore) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 	return nil
 }
 
-func (c slogCore) With(fields []zapcore.Field) zapcore.Core {
+func (c slogCore) With(fields []zapcore.Field) zapcore.Core { //nolint:ireturn // The interface requires it.
 	return slogCore{c.to.With(attributes(fields)...)}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -52,7 +53,7 @@ import (
 // calls run again with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. That, a crash or a
 // drain timeout repeats all events from the oldest one that was not acknowledged, even later ones that were. A crash
 // also repeats those that the stored checkpoint did not cover yet: at most one CheckpointInterval's worth, or
-// [Options].CheckpointCount. Receive waits for the checkpoint when that count is reached, but Ack does not, so the
+// [Options].CheckpointCount. Receive waits for the checkpoint when either limit is reached, but Ack does not, so the
 // events that run holds at that moment come on top.
 //
 // The consumer neither retries nor skips an event that run has received. To ignore one, acknowledge it. If you retry a
@@ -72,7 +73,7 @@ import (
 //     which run always fails is no excuse.
 //   - StallLimit restarts a partition that has events to receive or to acknowledge, but whose oldest one has not been
 //     acknowledged for that long. So it must be well above the time between your flushes. Once the receiver is
-//     closed, the drain timeout applies instead.
+//     closed, the drain timeout applies instead. Until the first Receive, the limit is at least a minute.
 //   - SkipAfter and [Handler.OnSkip] apply only to events that cannot be decoded.
 //   - Concurrency must not be above 1: start your own goroutines.
 //
@@ -95,8 +96,9 @@ type Receiver[T any] struct {
 	stopping context.Context // canceled by a drain, and when the handler or the delivery has returned
 
 	// The delivery begins with the first Receive, so that the handler can choose its start before.
-	choice    sync.Mutex      // guards start, and the closing of wanted
+	choice    sync.Mutex      // guards the next two fields until wanted is closed
 	start     driver.Progress // the checkpoint, or what StartAfter has replaced it with
+	hasChosen bool            // it has
 	wanted    chan struct{}
 	delivery  atomic.Pointer[delivery[T]] // nil until it can hand out events
 	available chan struct{}               // wakes Receive
@@ -128,7 +130,7 @@ func (e Received[T]) Nack(err error) {
 	}
 }
 
-var errNacked = errors.New("Nack was called with a nil error") //nolint:staticcheck // It begins with a method's name.
+var errNacked = errors.New("the handler has called Nack with a nil error")
 
 // Context returns the context of the function of [Loop] that has received the event. It outlasts that function while
 // the consumer waits for acknowledgements. Once it is canceled, the event is stale: it will be delivered again, here or
@@ -146,11 +148,13 @@ func (e Received[T]) Context() context.Context {
 // tenure.At(number).WithGeneration(generation). If there is no snapshot, pass [tenure.Earliest].
 //
 // The position becomes the checkpoint, and is compared with the stream's [Bounds] like any other. So if the partition
-// was recreated, the next event is the first of a new generation. If it was truncated to before the position, it is
-// paused again and again until the snapshot is replaced. An operator's reset has no effect on such a handler: to
-// replay events, replace its snapshot.
+// was recreated, the next event is the first of a new generation, and if it was truncated, it is paused. An operator's
+// reset has no effect on such a handler: to replay events, replace its snapshot. An event that was skipped because it
+// could not be decoded is passed again, unless it can be decoded by now.
 //
-// Errors: [tenure.ErrInvalidArgument], if the position has no sequence number, or Receive was already called.
+// Errors: [tenure.ErrInvalidArgument], if the position has no sequence number, or Receive was already called. The same
+// if the position is after the one given to "tenure checkpoint truncate" or "reset --reapply", until the snapshot is
+// replaced. Return the error, so that the partition is shown as failing.
 func (r *Receiver[T]) StartAfter(at tenure.Position) error {
 	r.choice.Lock()
 	defer r.choice.Unlock()
@@ -159,14 +163,22 @@ func (r *Receiver[T]) StartAfter(at tenure.Position) error {
 	check := problems.At("StartAfter").Check
 	check(at.HasSequenceNumber() && at.SequenceNumber() >= -1, "", at, "a sequence number, or tenure.Earliest()")
 	check(!r.isWanted(), "", "called after Receive", "a call before the first Receive")
+
+	// The stream reuses the numbers after a truncation. If it has grown back, nothing else would notice that.
+	forget, _ := ledger.DecodeForget(r.start.State.Forget)
+	isForgotten := at.SequenceNumber() > forget.After() && !areOtherGenerations(at.Generation(), r.start.Generation())
+	check(!isForgotten, "", at, fmt.Sprintf("a snapshot at sequence number %d or earlier, because an operator has "+
+		"asked to forget the later events", forget.After()))
+
 	if err := problems.Err(); err != nil {
 		return err
 	}
 
 	// As after a reset, "earliest" is whatever the stream still has, and the events before that are not reported as lost.
-	// The count of consecutive skips starts over, because those after the snapshot are read and counted again.
-	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Blocked: r.start.State.Blocked}
+	stored := r.start.State
+	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Skips: stored.Skips, Blocked: stored.Blocked}
 	r.start = driver.Progress{Position: at, State: state}
+	r.hasChosen = true
 	return nil
 }
 
@@ -214,6 +226,9 @@ func (r *Receiver[T]) Receive(ctx context.Context, limit int) ([]Received[T], er
 		}
 	}
 
+	// If this call has taken the signal, another one may need it.
+	signal(r.available)
+
 	// The reason is not wrapped. If it matched context.DeadlineExceeded, a program would take it for its own timer, and
 	// call Receive forever.
 	if reason := cmp.Or(context.Cause(r.owned), context.Cause(r.stopping)); reason != nil {
@@ -236,8 +251,13 @@ func (r *Receiver[T]) AckAll() {
 // also happens by itself, so call it only if a crash should repeat less. It retries for as long as the process owns the
 // partition, even during a drain.
 //
-// After an error, such as [tenure.ErrOwnershipLost], the handler's context is canceled.
+// It fails if the handler's context is canceled, and any other error, such as [tenure.ErrOwnershipLost], cancels that.
 func (r *Receiver[T]) Checkpoint() error {
+	// There may be nothing to write only because the latest acknowledgements were ignored.
+	if r.owned.Err() != nil {
+		return fmt.Errorf("write a checkpoint: %w", context.Cause(r.owned))
+	}
+
 	if d := r.delivery.Load(); d != nil {
 		return d.save()
 	}
@@ -274,10 +294,15 @@ func (o *ownership[T]) runLoop(stored driver.Progress) error {
 
 	delivered := make(chan error, 1)
 	go func() {
-		err := o.deliverToReceiver(stored)
-		timeout.Reset(o.consumer.options.DrainTimeout)
-		stop(err)
-		delivered <- err
+		// If Source.Start calls runtime.Goexit, only the deferred function runs.
+		err := errGoexit
+		defer func() {
+			timeout.Reset(o.consumer.options.DrainTimeout)
+			stop(err)
+			delivered <- err
+		}()
+
+		err = protect(func() error { return o.deliverToReceiver(stored) })
 	}()
 
 	err := protect(func() error { return o.handler.loop(o.owned, o.receiver) })
@@ -285,11 +310,9 @@ func (o *ownership[T]) runLoop(stored driver.Progress) error {
 	stop(errors.New("the handler has returned"))
 	deliveryErr := <-delivered
 
-	switch {
-	case err == nil && !wasClosed:
-		return errLoopReturned
-	case err != nil && !(wasClosed && errors.Is(err, ErrClosed)):
-		return errors.Join(err, deliveryErr)
+	hasFinished := wasClosed && (err == nil || errors.Is(err, ErrClosed))
+	if !hasFinished {
+		return errors.Join(cmp.Or(err, errLoopReturned), deliveryErr)
 	}
 
 	if d := o.receiver.delivery.Load(); d != nil {
@@ -301,10 +324,18 @@ func (o *ownership[T]) runLoop(stored driver.Progress) error {
 
 // deliverToReceiver runs the delivery, once the handler wants events.
 func (o *ownership[T]) deliverToReceiver(stored driver.Progress) error {
-	select {
-	case <-o.receiver.wanted:
-		return o.deliver(stored, o.receiver.start)
-	case <-o.stopping.Done():
+	// A handler can hang while it loads its snapshot, as a ledger can while it opens.
+	err := o.timed("call Receive for the first time", func() error {
+		select {
+		case <-o.receiver.wanted:
+		case <-o.stopping.Done():
+		}
+
 		return nil
+	})
+	if err != nil || o.stopping.Err() != nil {
+		return nil //nolint:nilerr // The member knows why the run has ended.
 	}
+
+	return o.deliver(stored, o.receiver.start)
 }

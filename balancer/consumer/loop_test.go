@@ -497,6 +497,8 @@ func TestLoop_SkipDoesNotCoverUnacknowledgedEvents(t *testing.T) {
 }
 
 func TestStartAfter_ReplacesCheckpoint(t *testing.T) {
+	t.Parallel()
+
 	cases := map[string]struct {
 		snapshot tenure.Position
 		first    int64

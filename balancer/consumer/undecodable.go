@@ -141,6 +141,25 @@ func (d *delivery[T]) undecodableFailed() error {
 	event := u.event
 	verdict := u.verdict
 	u.verdict = nil
+
+	cover := func() {
+		d.schedule.EndPage(event.Position)
+		d.buffer.lastEvent = event.Position
+		d.undecodable = nil
+	}
+
+	// A snapshot has only the events that its handler has received, so each run that starts there reads the skipped ones
+	// again. If they counted again, restarts would reach MaxConsecutiveSkips, and an operator's skip would have no effect.
+	_, wasSkipped := d.skipped[u.number()]
+	if r := d.ownership.receiver; wasSkipped && r != nil && r.hasChosen {
+		cover()
+		d.progress.hasNewPage = true
+		d.mu.Unlock()
+
+		verdict <- time.Time{}
+		return nil
+	}
+
 	d.mu.Unlock()
 
 	// While the filler waits for the verdict, only this goroutine uses u.attempts.
@@ -153,11 +172,7 @@ func (d *delivery[T]) undecodableFailed() error {
 
 	if class != retry.Transient && d.mustSkip(class, u.attempts) {
 		stopTiming := d.run.Time(driver.Timed{Began: time.Now(), Event: event.Position})
-		rejected, err := d.skip(event, cause, func() {
-			d.schedule.EndPage(event.Position)
-			d.buffer.lastEvent = event.Position
-			d.undecodable = nil
-		})
+		rejected, err := d.skip(event, cause, cover)
 		stopTiming()
 
 		if rejected == nil {

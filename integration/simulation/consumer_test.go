@@ -825,9 +825,12 @@ func (c *eventCall) staysWholeForever() bool {
 
 // isStuck reports whether an event will never succeed, and the program will not skip it either.
 func (l *eventLog) isStuck(e *event) bool {
-	// A batch of one key stays whole after RetryAfter, so its good events wait too, even those that a ledger omits.
-	if c := l.currentRun().failing[e]; c != nil && c.staysWholeForever() {
-		return true
+	// A batch of one key stays whole after RetryAfter, so its good events wait too, even those that a ledger omits. The
+	// broker may have lost its first event since it was read.
+	for _, c := range l.currentRun().failing {
+		if slices.Contains(c.events, e) && c.staysWholeForever() {
+			return true
+		}
 	}
 
 	if l.failsLoop(e) {

@@ -171,10 +171,9 @@ func (lp *loop) restoreSnapshot() error {
 		return nil
 	}
 
-	// The checkpoint may have passed skipped events and gaps, which are counted again, or have expired by now.
+	// The checkpoint may have passed skipped events and gaps, which are read again, or have expired by now.
 	at := cmp.Or(l.snapshot, tenure.Earliest())
 	l.mayReportExpiry = l.mayReportExpiry || at != l.checkpoint.Position
-	l.skipsInARow = 0
 
 	return lp.receiver.StartAfter(at)
 }
