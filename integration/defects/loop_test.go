@@ -21,7 +21,7 @@ func loops() []Defect {
 			`	if joined.from > w.from {`, `	if false {`,
 		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
 		{"An acknowledgement counts although the context is canceled", delivery("acks.go",
-			`	if runstate.IsCanceled(d.owned) {`, `	if runstate.IsCanceled(d.owned) && false {`,
+			"interrupted.\n	if runstate.IsCanceled(d.owned) {", "interrupted.\n	if runstate.IsCanceled(d.owned) && false {",
 		), Finder{consumer, "TestLoop_IgnoresAcknowledgementsAfterCancellation"}},
 	}
 }
