@@ -374,6 +374,7 @@ func (r *reader) deliver(e *event) delivered {
 	e.isUndecodable = e.poison.is(failUndecodable) && e.log.world().isActive(e.poison)
 	if e.isUndecodable {
 		e.failedReads++
+		r.run.undecodableAt = e.log.world().now()
 		one.Err = errFault
 		if e.isRejected {
 			one.Err = tenure.Permanent(errFault)

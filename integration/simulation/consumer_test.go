@@ -74,6 +74,7 @@ type run struct {
 	calledAt       time.Duration
 	firstCallAt    time.Duration // the latest one that was no retry
 	retriedAt      time.Duration
+	undecodableAt  time.Duration // when it has last read such an event, or 0
 	succeededAt    time.Duration
 	failing        map[*event]*eventCall // events that wait for a retry, and why
 	failuresInARow int                   // not counting batches that are split

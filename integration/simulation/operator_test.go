@@ -242,6 +242,9 @@ func (l *eventLog) skipByHand(step) {
 
 	if err == nil && p.rewrite(since, c, p.group.w.operator.PutSkipped(record)) {
 		l.wasSkippedByHand(e)
+
+		// The edit replaces any checkpoint that the owner has stored since the snapshot.
+		l.skipsInARow = min(l.skipsInARow, c.State.Skips)
 	}
 }
 

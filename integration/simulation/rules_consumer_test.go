@@ -528,6 +528,9 @@ const maxReopenDelay = 10 * time.Second
 func (l *eventLog) idlePollsCheckBounds() {
 	w, r := l.world(), l.currentRun()
 	isIdle := !l.p.owner.program.Blocks && r.drops == 0 && len(r.calls)+len(r.failing) == 0 && r.calledAt < w.now()-tick
+
+	// After an event that cannot be decoded, the owner does not poll until that is due again.
+	isIdle = isIdle && (r.undecodableAt == 0 || r.undecodableAt < w.now()-maxBackoff)
 	isDue := isIdle && l.isTruncationVisible() && count(l.events, (*event).isOwed) == 0
 	hasReader := !w.hasFaultSince(l.p.owner.process.machine, w.now()-maxReopenDelay)
 	if w.persists(r, 5*pollInterval, isDue && hasReader) {

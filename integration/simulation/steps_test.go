@@ -153,6 +153,12 @@ func (w *world) outage(s step) {
 	isHealthy := !slices.ContainsFunc(w.liveProcesses(), func(p *process) bool {
 		return w.hasFaultSince(p.machine, w.now()-timeToRecover)
 	})
+
+	// A check also fails if its process is suspended during the call.
+	for _, g := range w.groups {
+		isHealthy = isHealthy && !slices.ContainsFunc(g.members, func(m *member) bool { return m.health() != groups.Healthy })
+	}
+
 	w.outageIsAlone = w.outageIsAlone || (w.isSettled() && isHealthy)
 
 	// Each member must fail at least one check.
