@@ -381,13 +381,26 @@ func (g *group) groupsCatchUp() {
 		}
 
 		for before := remaining(); before > 0; before = remaining() {
-			if !g.w.eventually(patience, func() bool { return remaining() != before || g.makesWayFor(p) }) {
+			hasMoved := func() bool { return remaining() != before || g.makesWayFor(p) }
+			if !g.w.eventually(patience, hasMoved) && !g.w.eventually(p.timeToSplit(), hasMoved) {
 				g.w.violatedf(p, "%d events or steps remain: %v", before, g)
 			}
 
 			g.w.sleep(tick)
 		}
 	}
+}
+
+// timeToSplit returns how long a good event may need to get out of a failing batch, if the retries of other keys run
+// into the stall limit. The batch fails three times as a whole, is halved up to four times, and waits for its turn each
+// time.
+func (p *partition) timeToSplit() time.Duration {
+	if p.log == nil || p.log.program().batchSize() == 1 {
+		return 0
+	}
+
+	others := max(0, len(p.log.currentRun().failing)-1)
+	return 7 * time.Duration(others) * p.group.w.options.StallLimit.get()
 }
 
 // makesWayFor reports whether a part of a job is waiting for others, which are being worked on, or an event for first
