@@ -243,8 +243,10 @@ func (l *eventLog) skipByHand(step) {
 	if err == nil && p.rewrite(since, c, p.group.w.operator.PutSkipped(record)) {
 		l.wasSkippedByHand(e)
 
-		// The edit replaces any checkpoint that the owner has stored since the snapshot.
+		// The edit replaces any checkpoint that the owner has stored since the snapshot. If the event has just succeeded,
+		// it gets a record nevertheless.
 		l.skipsInARow = min(l.skipsInARow, c.State.Skips)
+		e.hadSkipRecord = false
 	}
 }
 
@@ -305,6 +307,9 @@ func (l *eventLog) truncateByHand() bool {
 	if !p.rewrite(since, c) {
 		return false
 	}
+
+	// The events with reused numbers are due again, and some may have expired by now.
+	l.mayReportExpiry = l.mayReportExpiry || (l.expired > 0 && l.events[l.expired-1].number > last)
 
 	l.wasTruncatedByHand(last)
 	return true

@@ -408,7 +408,11 @@ func (p *partition) timeToSplit() time.Duration {
 func (g *group) makesWayFor(p *partition) bool {
 	if p.log != nil {
 		isSlow := func(c *eventCall) bool { return !c.isRetry && c.fault != nil }
-		return slices.ContainsFunc(p.log.currentRun().calls, isSlow)
+		r := p.log.currentRun()
+
+		// After a recreation, the events that were read before are handled first.
+		handlesLostEvents := r.generation != p.log.generation && r.succeededAt > g.w.now()-2*tick
+		return handlesLostEvents || slices.ContainsFunc(r.calls, isSlow)
 	}
 
 	isWorking := func(other *partition) bool { return len(other.calls) > 0 && other.calls[0].fault == nil }
