@@ -441,12 +441,14 @@ func TestSignals_SecondExitsImmediately(t *testing.T) {
 	line, err := lines.ReadString('\n')
 	require.NoError(t, err)
 	require.Equal(t, "ready\n", line)
-	// timeout(1) also sends the signal twice, to the child and to its process group.
+
+	// timeout(1) also sends the signal twice, to the child and to its process group. We read the clock before the first,
+	// so that a pause of this test cannot make the exit look early.
+	first := time.Now()
 	require.NoError(t, process.Process.Signal(syscall.SIGTERM))
 	line, err = lines.ReadString('\n')
 	require.NoError(t, err)
 	require.Equal(t, "ending\n", line)
-	first := time.Now()
 	require.NoError(t, process.Process.Signal(syscall.SIGTERM))
 	ended := make(chan struct{})
 	go func() {
@@ -466,7 +468,6 @@ func TestSignals_SecondExitsImmediately(t *testing.T) {
 		}
 		break
 	}
-	require.Greater(t, time.Since(first), duplicateWindow-50*time.Millisecond,
-		"a duplicate does not count as the second signal")
+	require.Greater(t, time.Since(first), duplicateWindow, "a duplicate does not count as the second signal")
 	require.Equal(t, exitBySignal+int(syscall.SIGTERM), process.ProcessState.ExitCode())
 }
