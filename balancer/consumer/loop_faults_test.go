@@ -273,7 +273,7 @@ func TestReceive_KeepsDeadlineWhileItDeletesSkipRecord(t *testing.T) {
 }
 
 func TestLoop_AckAllOmitsEventsThatReceiveHasNotReturned(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(_ *testing.T, w *world) {
 		// Event 2 is skipped, and a later version can decode it.
 		p, call, _ := w.startLoop(backlog(5, undecodableFrom(2, 2, tenure.Permanent(errBroken))), options{})
 		call.receive(4)
