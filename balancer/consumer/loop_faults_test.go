@@ -244,7 +244,7 @@ func TestStartAfter_HonorsOperatorsSkip(t *testing.T) {
 
 		rewrite := &groups.RewriteOptions{TakeAway: true, Ops: []clientv3.Op{records.PutSkipped(skipped)}}
 		require.NoError(t, records.RewriteCheckpoints(w.ctx, since, []tenure.Checkpoint{checkpoint}, rewrite))
-		pass(10 * time.Minute)
+		w.awaitHandled(9)
 
 		require.Equal(t, upTo(10, 3), w.handled())
 	})

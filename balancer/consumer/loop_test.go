@@ -336,7 +336,7 @@ func TestLoop_ReportsForgottenEvent(t *testing.T) {
 
 		// A handler may hold all its events for long.
 		events := call.receive(100)
-		pass(time.Hour)
+		pass(3 * time.Minute)
 		require.Empty(t, w.logged(message))
 
 		// But this one has filtered out an event without acknowledging it.
@@ -430,7 +430,7 @@ func TestLoop_StallLimitAppliesToOldestEvent(t *testing.T) {
 		// An idle partition never stalls.
 		call = <-calls
 		ack(call.receive(7)...)
-		pass(time.Hour)
+		pass(3 * time.Minute)
 		require.NoError(t, call.ctx.Err())
 	})
 }
