@@ -98,7 +98,7 @@ type Receiver[T any] struct {
 	// The delivery begins with the first Receive, so that the handler can choose its start before.
 	choice    sync.Mutex      // guards the next two fields until wanted is closed
 	start     driver.Progress // the checkpoint, or what StartAfter has replaced it with
-	hasChosen bool            // it has
+	hasChosen bool            // StartAfter has replaced it
 	wanted    chan struct{}
 	delivery  atomic.Pointer[delivery[T]] // nil until it can hand out events
 	available chan struct{}               // wakes Receive
@@ -150,7 +150,7 @@ func (e Received[T]) Context() context.Context {
 // The position becomes the checkpoint, and is compared with the stream's [Bounds] like any other. So if the partition
 // was recreated, the next event is the first of a new generation, and if it was truncated, it is paused. An operator's
 // reset has no effect on such a handler: to replay events, replace its snapshot. An event that was skipped because it
-// could not be decoded is passed again, unless it can be decoded by now.
+// could not be decoded stays skipped, unless it can be decoded by now.
 //
 // Errors: [tenure.ErrInvalidArgument], if the position has no sequence number, or Receive was already called. The same
 // if the position is after the one given to "tenure checkpoint truncate" or "reset --reapply", until the snapshot is
