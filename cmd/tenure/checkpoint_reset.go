@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -111,7 +112,7 @@ func (f *rewriteFlags) position() (azeventhubs.StartPosition, error) {
 
 	to, err := consume.ParsePosition(f.to)
 	if err != nil {
-		err = &problem.Error{Kind: problem.Usage, What: "invalid --to", Err: err, Do: "See: tenure checkpoint reset --help"}
+		err = &problem.Error{Kind: problem.Usage, What: "invalid --to", Err: err, Do: advice.Text("See: tenure checkpoint reset --help")}
 	}
 
 	return to, err
@@ -284,7 +285,7 @@ func (a *app) rewritePartitions(
 ) error {
 	if f.all == (len(args) > 1) {
 		return problem.Misuse("specify either partitions or --all",
-			"To list the partitions: tenure partition list "+inspect.Quoted(args[0]))
+			"To list the partitions: tenure partition list "+advice.Quoted(args[0]))
 	}
 
 	return a.withGroup(ctx, args[0], func(s *groupScope) error {
@@ -401,15 +402,15 @@ const maxShown = 20
 func explainRewrite(err error, force bool) error {
 	switch {
 	case errors.Is(err, groups.ErrOwned) && force:
-		return &problem.Error{What: "nothing was changed", Err: err, Do: "The owners are Event Hubs SDK " +
-			"processors, which would continue from their own positions. Stop them first."}
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("The owners are Event Hubs SDK " +
+			"processors, which would continue from their own positions. Stop them first.")}
 	case errors.Is(err, groups.ErrOwned):
-		return &problem.Error{What: "nothing was changed", Err: err, Do: "Pause them first: tenure partition pause GROUP " +
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("Pause them first: tenure partition pause GROUP " +
 			"PARTITION... Or take them from their owners with --force. Neither works for Event Hubs SDK clients, which " +
-			"must be stopped."}
+			"must be stopped.")}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
-			Do: "Review the checkpoints and run the command again. It only changes those that still differ."}
+			Do: advice.Text("Review the checkpoints and run the command again. It only changes those that still differ.")}
 	}
 
 	return err

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -200,7 +201,7 @@ func checkReadable(s *groups.Snapshot) error {
 
 	return &problem.Error{
 		What: "some checkpoints cannot be read; nothing was written", Err: errors.Join(bad...),
-		Do: "Set them with tenure checkpoint reset, or delete them with tenure checkpoint delete."}
+		Do: advice.Text("Set them with tenure checkpoint reset, or delete them with tenure checkpoint delete.")}
 }
 
 // exportToBlobs writes the checkpoints to a container.
@@ -221,8 +222,8 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 	if err != nil {
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number in each checkpoint; nothing was written", Err: err,
-			Do: "Set them with tenure checkpoint reset --source eventhubs, or remove them with tenure checkpoint delete. " +
-				"Workers of tenure run must report both sequence_number and offset."}
+			Do: advice.Text("Set them with tenure checkpoint reset --source eventhubs, or remove them with tenure checkpoint delete. " +
+				"Workers of tenure run must report both sequence_number and offset.")}
 	}
 
 	if len(withoutOffset) > 0 {

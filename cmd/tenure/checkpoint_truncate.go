@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -56,12 +56,12 @@ func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) err
 		return err
 	}
 
-	group := inspect.Quoted(since.Group.String())
+	group := advice.Quoted(since.Group.String())
 	next, err := edit.Truncate(since, edit.NewRequest(partition, operator()), last)
 	switch {
 	case errors.Is(err, edit.ErrNoSequenceNumber):
 		return problem.Misuse(fmt.Sprintf("partition %s has no checkpoint with a sequence number", partition),
-			"To set one: tenure checkpoint reset "+group+" "+inspect.Quoted(partition)+" --to POSITION --reapply")
+			"To set one: tenure checkpoint reset "+group+" "+advice.Quoted(partition)+" --to POSITION --reapply")
 	case err != nil:
 		return problem.Misuse(fmt.Sprintf("--after is %d, but %v", last, err),
 			"The later events are new, and would be missed. Look up the last event in the backup.")
@@ -72,7 +72,7 @@ func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) err
 	}
 
 	if since.Controls.Has(partition, groups.Pause) && !f.dryRun {
-		return s.sayf("The partition is still paused. Next: tenure partition resume %s %s", group, inspect.Quoted(partition))
+		return s.sayf("The partition is still paused. Next: tenure partition resume %s %s", group, advice.Quoted(partition))
 	}
 
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/version"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/timelimit"
@@ -55,8 +56,8 @@ func (a *app) dev(ctx context.Context, listen string) error {
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", listen)
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "etcd cannot listen on " + listen, Err: err,
-			Do: "If etcd is already running there, use it with --endpoints " + listen +
-				". Otherwise choose another address with --listen."}
+			Do: advice.Text("If etcd is already running there, use it with --endpoints " + listen +
+				". Otherwise choose another address with --listen.")}
 	}
 
 	etcd, err := devetcd.Open(ctx, a.etcd.DevDir, a.etcd.DevCommand, a.log)

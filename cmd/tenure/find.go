@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -187,7 +188,7 @@ func readGroup(text string) (tenure.Group, error) {
 	group, err := parseGroup(text)
 	if err != nil {
 		return group, &problem.Error{
-			Kind: problem.Usage, What: "GROUP", Err: err, Do: "See: tenure group list" + shellExpansionHint(text),
+			Kind: problem.Usage, What: "GROUP", Err: err, Do: advice.Text("See: tenure group list" + shellExpansionHint(text)),
 		}
 	}
 
@@ -233,5 +234,5 @@ func find[T any](all []T, names []string, name, what string, in *groups.Snapshot
 	}
 
 	group := in.Group.String()
-	return one, inspect.Unknown(what, name, "in "+group, names, list+inspect.Quoted(group))
+	return one, inspect.Unknown(what, name, "in "+group, names, list+advice.Quoted(group))
 }

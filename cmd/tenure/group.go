@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -139,21 +140,21 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	// group, which we would delete too.
 	if !sameGroup(s.called, s.group) {
 		return problem.Misuse("the command needs the group's full name",
-			"If you mean this one: tenure group delete "+inspect.Quoted(s.group.String()))
+			"If you mean this one: tenure group delete "+advice.Quoted(s.group.String()))
 	}
 
 	snapshot := s.mirror.Snapshot()
 	if members := inspect.MemberNames(snapshot); len(members) > 0 {
 		return &problem.Error{What: fmt.Sprintf("%v is in use by %s", s.group, inspect.Some(members, 8)),
-			Do: "Stop them first. If a member is away, wait for its --grace. See: tenure member list " +
-				inspect.Quoted(s.group.String())}
+			Do: advice.Text("Stop them first. If a member is away, wait for its --grace. See: tenure member list " +
+				advice.Quoted(s.group.String()))}
 	}
 
 	if n := inspect.New(snapshot).Summary.Unclaimed; n > 0 {
 		return &problem.Error{
 			What: fmt.Sprintf("%v is in use: SDK clients read %s without a claim", s.group,
 				screen.Count(n, "partition", "partitions")),
-			Do: "Stop them first. See: tenure partition list " + inspect.Quoted(s.group.String()),
+			Do: advice.Text("Stop them first. See: tenure partition list " + advice.Quoted(s.group.String())),
 		}
 	}
 
@@ -187,7 +188,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	switch err := s.store.DeleteGroup(s.bounded, snapshot); {
 	case errors.Is(err, groups.ErrGroupInUse):
 		return &problem.Error{What: "the group has changed, and was not deleted", Err: err,
-			Do: "See: tenure group show " + inspect.Quoted(s.group.String())}
+			Do: advice.Text("See: tenure group show " + advice.Quoted(s.group.String()))}
 	case err != nil:
 		return fmt.Errorf("delete the group: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -172,9 +173,9 @@ func (s *operation) await(names []string, left remaining) error {
 
 			return &problem.Error{
 				What: fmt.Sprintf("after %v, the command is still %s: %s", s.flags.timeout, s.flags.doing, inspect.Some(now, 8)),
-				Do: "The change continues. To see the reasons: tenure partition list " + inspect.Quoted(s.group.String()) +
+				Do: advice.Text("The change continues. To see the reasons: tenure partition list " + advice.Quoted(s.group.String()) +
 					" -o wide\n  " + s.flags.late +
-					"\n  SDK clients ignore controls. Stop them, or use tenure partition release --force",
+					"\n  SDK clients ignore controls. Stop them, or use tenure partition release --force"),
 			}
 		case <-snapshot.Changed():
 			if err := s.mirror.Err(); err != nil {

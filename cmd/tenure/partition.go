@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -146,8 +147,8 @@ func (s *operation) removePartitions(partitions []string) error {
 
 	switch err := s.store.RemovePartitions(s.bounded, s.group, partitions); {
 	case errors.Is(err, groups.ErrOwned):
-		return &problem.Error{What: "nothing was changed", Err: err, Do: "Pause them first: tenure partition pause " +
-			inspect.Quoted(s.group.String()) + " PARTITION..."}
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("Pause them first: tenure partition pause " +
+			advice.Quoted(s.group.String()) + " PARTITION...")}
 	case err != nil:
 		return fmt.Errorf("remove partitions: %w", err)
 	}

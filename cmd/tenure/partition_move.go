@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
@@ -33,7 +33,7 @@ func (a *app) partitionPinCommand() *cobra.Command {
 func (s *operation) pin(partitions []string) error {
 	if s.flags.to == "" {
 		return problem.Misuse("--to is missing: specify the member that should own the partitions",
-			"See: tenure member list "+inspect.Quoted(s.group.String()))
+			"See: tenure member list "+advice.Quoted(s.group.String()))
 	}
 
 	return s.change(partitions, func(_ string, now tenure.Ownership) bool { return now.OwnerID != s.flags.to },

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -69,8 +70,8 @@ func (s *operation) retry(names []string) error {
 
 	return &problem.Error{
 		What: "these are not failed parts of a job, and are not delayed: " + inspect.Some(others, 8),
-		Do: "An event's delay is stored within a checkpoint interval. To see their state: tenure partition list " +
-			inspect.Quoted(s.group.String()),
+		Do: advice.Text("An event's delay is stored within a checkpoint interval. To see their state: tenure partition list " +
+			advice.Quoted(s.group.String())),
 	}
 }
 

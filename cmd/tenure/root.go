@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -302,7 +303,7 @@ func (a *app) prepareDev() error {
 		cache, err := os.UserCacheDir()
 		if err != nil {
 			return &problem.Error{Kind: problem.Usage, What: "--dev found no cache directory for its data",
-				Do: "Specify a directory with --dev-dir.", Err: err}
+				Do: advice.Text("Specify a directory with --dev-dir."), Err: err}
 		}
 
 		a.etcd.DevDir = filepath.Join(cache, "tenure", "dev")

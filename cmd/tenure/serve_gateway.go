@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -125,7 +126,7 @@ func (f *gatewayFlags) open(ctx context.Context) (err error) {
 
 	if f.listener, err = serve.ListenLoopback(ctx, cmp.Or(f.listen, "127.0.0.1:0")); err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "cannot start the Blob gateway", Err: err,
-			Do: "Run one gateway per process, on a free loopback address such as --blob-listen 127.0.0.1:10000."}
+			Do: advice.Text("Run one gateway per process, on a free loopback address such as --blob-listen 127.0.0.1:10000.")}
 	}
 
 	// If another process had a sidecar's port before us, it could have recorded the client's signed requests, and replay

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
@@ -60,7 +61,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 			Kind: problem.Etcd,
 			What: "etcd accepts no writes",
 			Err:  err,
-			Do:   "See: etcdctl endpoint status --cluster",
+			Do:   advice.Text("See: etcdctl endpoint status --cluster"),
 		}
 	}
 

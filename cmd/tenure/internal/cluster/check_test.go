@@ -50,7 +50,7 @@ func TestCheck_ReportsWhyWritesAreBlocked(t *testing.T) {
 	full.FillUp(t)
 	found = settings.Check(t.Context(), client)
 	require.Contains(t, found.Blocked.What, "out of space")
-	require.Regexp(t, `etcdctl compact \d+`, found.Blocked.Do)
+	require.Regexp(t, `etcdctl compact \d+`, found.Blocked.Do.String())
 	require.NoError(t, found.Unavailable)
 
 	slow := etcdtest.Start(t).Client(t)
@@ -75,7 +75,7 @@ func TestCheck_ReportsWhyWritesAreBlocked(t *testing.T) {
 	found = settings.Check(t.Context(), reader)
 	require.Nil(t, found.Blocked)
 	require.Contains(t, found.ReadOnly.What, `denies user "member" permission`)
-	require.Contains(t, found.ReadOnly.Do, "etcdctl role grant-permission")
+	require.Contains(t, found.ReadOnly.Do.String(), "etcdctl role grant-permission")
 }
 
 func TestCheck_OutOfSpace(t *testing.T) {

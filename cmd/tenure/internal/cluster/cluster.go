@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/connect"
@@ -92,7 +93,7 @@ func asProblem(err error) error {
 		kind = problem.Usage
 	}
 
-	return &problem.Error{Kind: kind, What: known.What, Do: known.Do, Err: known.Err}
+	return &problem.Error{Kind: kind, What: known.What, Do: advice.Text(known.Do), Err: known.Err}
 }
 
 // CheckVersion returns a [problem.Error] if etcd is too old, or advice if it should be upgraded.
@@ -117,7 +118,7 @@ func (c *Cluster) Explain(err error) error {
 			Kind: problem.Etcd,
 			What: "etcd cannot serve requests",
 			Err:  err,
-			Do:   "Check with: etcdctl endpoint status --cluster",
+			Do:   advice.Text("Check with: etcdctl endpoint status --cluster"),
 		}
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/seqset"
 )
@@ -49,7 +50,7 @@ func OpenFiles(dir string, r Request) (*Files, error) {
 
 	if _, err := os.ReadDir(dir); err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--source files:" + dir + " cannot be read", Err: err,
-			Do: "Give a directory that this user can read. It may be empty."}
+			Do: advice.Text("Give a directory that this user can read. It may be empty.")}
 	}
 
 	return &Files{dir: dir, group: r.Group, from: r.From, log: r.Log}, nil

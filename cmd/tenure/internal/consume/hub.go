@@ -16,6 +16,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
@@ -99,7 +100,7 @@ func (c *Client) Check(ctx context.Context) error {
 // explain converts a service or connection error to a [problem.Error].
 func (c *Client) explain(err error) error {
 	hubError := func(what, do string) error {
-		return &problem.Error{Kind: problem.EventHubs, What: what, Do: do, Err: err}
+		return &problem.Error{Kind: problem.EventHubs, What: what, Do: advice.Text(do), Err: err}
 	}
 
 	hub := c.Group().Stream
@@ -143,7 +144,7 @@ var ErrLinkOwned = errors.New("another program reads it exclusively (with an own
 // inUse returns a [problem.Error] that matches [ErrLinkOwned].
 func (c *Client) inUse(partition, do string) error {
 	return &problem.Error{
-		Kind: problem.EventHubs, Err: ErrLinkOwned, Do: do,
+		Kind: problem.EventHubs, Err: ErrLinkOwned, Do: advice.Text(do),
 		What: fmt.Sprintf("Event Hubs refuses a link to partition %s in consumer group %s", partition,
 			c.Group().Name),
 	}
@@ -215,10 +216,10 @@ func explainExit(err error) error {
 	case err == nil, isKnown:
 	case errors.Is(err, eventhubs.ErrNoConsumerGroup):
 		return &problem.Error{Kind: problem.EventHubs, What: "there is no such consumer group", Err: err,
-			Do: "Check the name of the group, or create it."}
+			Do: advice.Text("Check the name of the group, or create it.")}
 	case isHub, isNotFound(err), isNetworkError(err):
 		return &problem.Error{Kind: problem.EventHubs, What: "Event Hubs can no longer be consumed", Err: err,
-			Do: "Other consumers take over the partitions. Restart this one when the service is reachable."}
+			Do: advice.Text("Other consumers take over the partitions. Restart this one when the service is reachable.")}
 	}
 
 	return err

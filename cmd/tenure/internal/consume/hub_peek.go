@@ -13,6 +13,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
@@ -111,7 +112,7 @@ func (c *Client) peekPartition(
 				c.Group().Stream+"/NAME.\n  The Basic tier allows no second one. The other program was not disturbed.")
 		case isNotFound(hubErr):
 			return &problem.Error{
-				Kind: problem.EventHubs, Do: "Check --group, or create the consumer group.",
+				Kind: problem.EventHubs, Do: advice.Text("Check --group, or create the consumer group."),
 				What: fmt.Sprintf("event hub %q has no consumer group %q", c.Group().Stream, c.Group().Name),
 			}
 		case from.Offset != nil && strings.Contains(hubErr.Error(), "com.microsoft:argument-error"):

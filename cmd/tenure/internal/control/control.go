@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -118,8 +119,8 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 		if len(now.Members) < 2 {
 			return &problem.Error{
 				What: "there is no other member that could own them",
-				Do: "Start one. To restart their handlers on the same member: tenure partition release --force. " +
-					"To stop them: tenure partition pause",
+				Do: advice.Text("Start one. To restart their handlers on the same member: tenure partition release --force. " +
+					"To stop them: tenure partition pause"),
 			}
 		}
 	}
@@ -158,7 +159,7 @@ func Check(now *groups.Snapshot, what string, names ...string) error {
 	for _, name := range names {
 		if !slices.Contains(known, name) && !now.Controls.Has(name, kinds...) {
 			group := now.Group.String()
-			return inspect.Unknown(what, name, "in "+group, known, "tenure "+what+" list "+inspect.Quoted(group))
+			return inspect.Unknown(what, name, "in "+group, known, "tenure "+what+" list "+advice.Quoted(group))
 		}
 	}
 

@@ -39,7 +39,7 @@ type examination struct {
 func Examine(ctx context.Context, config Config) []inspect.Finding {
 	e := &examination{Config: config}
 	if blocked := config.Etcd.Blocked; blocked != nil {
-		e.report(inspect.Problem, "etcd", blocked.What, blocked.Do)
+		e.report(inspect.Problem, "etcd", blocked.What, blocked.Do.Text)
 	}
 
 	e.nodes(ctx)

@@ -296,7 +296,7 @@ func (e *examination) authentication(ctx context.Context) {
 // permissions reports whether the user may read and write the prefix.
 func (e *examination) permissions() {
 	if denied := e.Etcd.ReadOnly; denied != nil {
-		e.report(inspect.Problem, "permissions", denied.What, denied.Do)
+		e.report(inspect.Problem, "permissions", denied.What, denied.Do.Text)
 		return
 	}
 

@@ -85,7 +85,7 @@ func (e *examination) reportSummary(g inspect.Group) {
 
 	// If etcd rejects writes but still renews leases, the group's records look healthy.
 	if blocked := e.Etcd.Blocked; blocked != nil {
-		e.report(inspect.Problem, g.Group, text+", but nothing is stored: "+blocked.What, blocked.Do)
+		e.report(inspect.Problem, g.Group, text+", but nothing is stored: "+blocked.What, blocked.Do.Text)
 		return
 	}
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubclient"
@@ -53,7 +54,7 @@ func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (
 		text, err := os.ReadFile(hub.File)
 		if err != nil {
 			return hub, &problem.Error{Kind: problem.Usage, What: "the file with the connection string cannot be read", Err: err,
-				Do: "Check --connection-string-file or " + fileVariable + "."}
+				Do: advice.Text("Check --connection-string-file or " + fileVariable + ".")}
 		}
 
 		hub.ConnectionString = string(text)

@@ -35,7 +35,7 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	switch {
 	case e.Blocked != nil:
 		f.What = e.Blocked.What
-		f.Do = e.Blocked.Do
+		f.Do = e.Blocked.Do.Text
 		if !e.Since.IsZero() {
 			f.What += ", since " + e.Since.Format(time.TimeOnly)
 		}
@@ -47,7 +47,7 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 		f.Do = "Handlers stop when their leases expire, and resume when etcd is back. For details: tenure doctor"
 	case e.ReadOnly != nil && slices.ContainsFunc(all, lacksMembers):
 		f.What = e.ReadOnly.What + ". If the fleet runs as the same user, it cannot work."
-		f.Do = e.ReadOnly.Do
+		f.Do = e.ReadOnly.Do.Text
 	}
 
 	return f

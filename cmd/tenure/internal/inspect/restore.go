@@ -3,6 +3,7 @@ package inspect
 import (
 	"time"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/internal/ledger"
 )
 
@@ -37,7 +38,7 @@ func (v *View) restoreFindings(now time.Time) (all []Finding) {
 			What: "the database had no record of earlier events within the last day, and these partitions " +
 				"continued at their checkpoints: " + Some(missing, maxNamed),
 			Do: "That is expected after the handler was renamed. If the database lacks the earlier events: " +
-				"tenure checkpoint reset " + Quoted(group) + " --all --to earliest --force",
+				"tenure checkpoint reset " + advice.Quoted(group) + " --all --to earliest --force",
 		})
 	}
 

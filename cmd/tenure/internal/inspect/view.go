@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -145,7 +146,7 @@ func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 		}
 	}
 
-	see := "See: tenure member list " + Quoted(s.Group.String())
+	see := "See: tenure member list " + advice.Quoted(s.Group.String())
 	switch {
 	case present == 0 && hasClients:
 		return Finding{Severity: Note, What: "no SDK client has claimed it yet",

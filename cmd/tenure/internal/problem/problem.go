@@ -1,7 +1,12 @@
 // Package problem defines the errors that commands print. Each describes what is wrong and how to fix it.
 package problem
 
-import "errors"
+import (
+	"errors"
+	"strings"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+)
 
 // Kind is the cause of a problem. It is also the exit status of the command.
 type Kind int
@@ -31,7 +36,7 @@ type Error struct {
 	What string
 
 	// Do describes how to fix it. It may be empty.
-	Do string
+	Do advice.Advice
 
 	// Err is the underlying error. Leave it nil if it adds nothing to What.
 	Err error
@@ -43,8 +48,8 @@ func (e *Error) Error() string {
 		message += ": " + e.Err.Error()
 	}
 
-	if e.Do != "" {
-		message += "\n  " + e.Do
+	if e.Do.Text != "" {
+		message += strings.ReplaceAll("\n"+e.Do.String(), "\n", "\n  ")
 	}
 
 	return message
@@ -62,7 +67,10 @@ func KindOf(err error) Kind {
 }
 
 // InEtcd returns an error of kind Etcd.
-func InEtcd(what, do string) *Error { return &Error{Kind: Etcd, What: what, Do: do} }
+func InEtcd(what, do string) *Error { return &Error{Kind: Etcd, What: what, Do: advice.Text(do)} }
 
-// Misuse returns an error of kind Usage.
-func Misuse(what, do string) error { return &Error{Kind: Usage, What: what, Do: do} }
+// Misuse returns an error of kind Usage, whose advice has no command.
+func Misuse(what, do string) error { return MisuseWith(what, advice.Text(do)) }
+
+// MisuseWith returns an error of kind Usage.
+func MisuseWith(what string, do advice.Advice) error { return &Error{Kind: Usage, What: what, Do: do} }

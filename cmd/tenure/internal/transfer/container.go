@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/record"
@@ -96,8 +97,8 @@ func (c *Container) explain(ctx context.Context, err error) error {
 			Kind: problem.Usage,
 			What: "access to " + c.name + " is denied",
 			Err:  err,
-			Do: "Set AZURE_STORAGE_CONNECTION_STRING, with the account's key or a SAS token that may list, read and write, " +
-				"or give this machine's identity the role Storage Blob Data Contributor.",
+			Do: advice.Text("Set AZURE_STORAGE_CONNECTION_STRING, with the account's key or a SAS token that may list, read and write, " +
+				"or give this machine's identity the role Storage Blob Data Contributor."),
 		}
 	}
 
