@@ -105,16 +105,8 @@ func (a *app) trimFlags(flags *pflag.FlagSet) error {
 func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlagSet(command.Root().PersistentFlags())
-	if command.Name() == "run" || command.Name() == "consume" {
-		for _, name := range deploymentFlags() {
-			flags.AddFlag(command.Flags().Lookup(name))
-		}
-	}
-
-	if command.Name() == "serve" {
-		for _, name := range []string{"ttl", "drain-timeout", "metrics-addr"} {
-			flags.AddFlag(command.Flags().Lookup(name))
-		}
+	for _, name := range a.startup.variables {
+		flags.AddFlag(command.Flags().Lookup(name))
 	}
 
 	a.variables = make(map[string]string)

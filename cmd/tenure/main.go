@@ -76,7 +76,7 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 		return exitBrokenPipe
 	}
 
-	if a.serves {
+	if a.startup.serves {
 		// If standard error is a full pipe that is no longer read, the report would block and the process never exit.
 		timelimit.NewCalls(time.Second, nil).Do(func() { a.report(err) })
 	} else {

@@ -81,6 +81,21 @@ func (r result) require(t *testing.T, status int, words ...string) {
 	}
 }
 
+func TestHelp_OfSubcommandOmitsGlobalFlags(t *testing.T) {
+	t.Parallel()
+
+	// The root command lists the global flags.
+	require.Contains(t, command(t, nil, "--help").stdout, "--password-file file")
+
+	// All others only point to that list.
+	for _, of := range commandsOf((&app{lookup: os.LookupEnv}).rootCommand()) {
+		r := command(t, nil, append(strings.Fields(of.CommandPath())[1:], "--help")...)
+		r.require(t, exitOK)
+		require.NotContains(t, r.stdout, "--password-file file", of.CommandPath())
+		require.Contains(t, r.stdout, `see "tenure --help"`, of.CommandPath())
+	}
+}
+
 func TestHelp_UsageAndVersion(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{{}, {"--help"}, {"help"}, {"consume", "--help"}} {

@@ -55,6 +55,8 @@ func (a *app) monitorCommand() *cobra.Command {
 	command := &cobra.Command{
 		Use: "monitor", Short: "Serve a web page, metrics and autoscaling data for all groups", Long: monitorHelp,
 		Example: monitorExamples,
+
+		PersistentPreRunE: a.startAs(startup{serves: true}),
 		RunE: func(command *cobra.Command, _ []string) error {
 			return a.monitor(command.Context(), f, command.Flags().Changed)
 		},

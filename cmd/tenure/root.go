@@ -35,8 +35,8 @@ only you can connect to it. To start over, delete that directory.
 Every global flag except --dev can be set through an environment variable: TENURE_ENDPOINTS sets
 --endpoints. Tenure also reads etcdctl's variables for the same flags (ETCDCTL_ENDPOINTS,
 ETCDCTL_CACERT, ETCDCTL_USER, ...). consume and run also read TENURE_OWNER_ID, TENURE_TTL,
-TENURE_DRAIN_TIMEOUT and TENURE_METRICS_ADDR. Flags override variables. --log-level info shows which
-variables were used.
+TENURE_DRAIN_TIMEOUT and TENURE_METRICS_ADDR, and serve reads the last three. Flags override
+variables. --log-level info shows which variables were used.
 
 Logs go to standard error. Exit status:
     0  success, including when a signal stops consume, run, serve, monitor or peek --follow
@@ -73,7 +73,7 @@ type app struct {
 	stdout, stderr io.Writer
 	lookup         lookupEnv
 	log            *zap.Logger
-	serves         bool // the command runs until a signal stops it or its job is done
+	startup        startup
 
 	// authFailures records when etcd or Event Hubs rejects our credentials, for /healthz.
 	authFailures authfail.Log
@@ -99,11 +99,11 @@ func (a *app) rootCommand() *cobra.Command {
 		SilenceErrors:     true,
 		Args:              noCommand,
 		RunE:              func(command *cobra.Command, _ []string) error { return command.Help() },
-		PersistentPreRunE: func(command *cobra.Command, _ []string) error { return a.beforeCommand(command) },
+		PersistentPreRunE: a.startAs(startup{}),
 	}
 
 	root.SetVersionTemplate(versionText())
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
+	root.SetUsageTemplate(usageTemplate(root.UsageTemplate()))
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	root.SetFlagErrorFunc(func(command *cobra.Command, err error) error {
@@ -132,28 +132,51 @@ func (a *app) rootCommand() *cobra.Command {
 	return root
 }
 
-// beforeCommand sets the defaults that depend on the command, and applies the global flags.
-func (a *app) beforeCommand(command *cobra.Command) error {
-	flags := command.Root().PersistentFlags()
-	a.serves = slices.Contains([]string{"consume", "run", "serve", "monitor"}, command.Name())
+// usageTemplate adapts cobra's template. It wraps the flags, and leaves the global ones to the help of the root
+// command, because they would outnumber a subcommand's own.
+func usageTemplate(standard string) string {
+	return strings.NewReplacer(
+		"Global Flags:\n{{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}",
+		`For --endpoints, --dev and the other global flags, see "tenure --help".`,
+		".FlagUsages", ".FlagUsagesWrapped 100",
+	).Replace(standard)
+}
 
-	// Most commands print results and need no log unless something goes wrong. The same goes for consume and run in a
-	// terminal.
-	if !flags.Changed("log-level") {
-		hasOutput := command.Name() == "consume" || command.Name() == "run"
-		isInteractive := hasOutput && isTerminal(a.stderr)
+// startup is what a command declares about its logging and its environment. The zero value suits a command that prints
+// a result and exits: it logs only warnings, and gives up if etcd does not respond.
+type startup struct {
+	// serves means that the command runs until a signal stops it or its job is done. It logs at level info, and waits for
+	// etcd.
+	serves bool
 
-		a.logLevel = "warn"
-		if a.serves && !isInteractive {
-			a.logLevel = "info"
+	// hasOutput means that it nevertheless logs only warnings to a terminal, where the log would bury its output.
+	hasOutput bool
+
+	// variables lists the command's own flags that environment variables can set, in addition to the global ones.
+	variables []string
+}
+
+// startAs returns a command's PersistentPreRunE, which sets the command's defaults and applies the global flags.
+func (a *app) startAs(s startup) func(*cobra.Command, []string) error {
+	return func(command *cobra.Command, _ []string) error {
+		flags := command.Root().PersistentFlags()
+		a.startup = s
+
+		if !flags.Changed("log-level") {
+			isInteractive := s.hasOutput && isTerminal(a.stderr)
+
+			a.logLevel = "warn"
+			if s.serves && !isInteractive {
+				a.logLevel = "info"
+			}
 		}
+
+		err := a.prepare(command)
+
+		// This comes after prepare, because a variable may set --dial-timeout.
+		a.etcd.Wait = s.serves && !flags.Changed("dial-timeout")
+		return err
 	}
-
-	err := a.prepare(command)
-
-	// This comes after prepare, because a variable may set --dial-timeout.
-	a.etcd.Wait = a.serves && !flags.Changed("dial-timeout")
-	return err
 }
 
 // commands returns a command that only has subcommands.
