@@ -18,3 +18,9 @@ while [ "$handled" -lt "$lines" ]; do
 	printf '{"sequence_number":%d}\n' "$handled" >&3
 done
 echo '{"done":true}' >&3
+
+# The responses end only after descriptor 3 is closed. Without this line, the loop would wait forever.
+exec 3>&-
+while read -r outcome line reason; do
+	[ -z "$reason" ] || echo "line $line is $outcome: $reason" >&2
+done <&4

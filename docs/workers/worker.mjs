@@ -41,4 +41,5 @@ while (!draining) {
   }
   if (offset === before) await sleep(100);
 }
+fs.closeSync(3); // required before reading the responses until EOF
 pipe.destroy();

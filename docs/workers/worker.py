@@ -42,3 +42,4 @@ with open(os.path.join(os.environ["EVENTS"], os.environ["TENURE_WORKER_PARTITION
         print(event.decode().rstrip("\n"), flush=True)
         offset += len(event)
         checkpoint(offset)
+reports.close()  # required before reading the responses until EOF

@@ -26,3 +26,4 @@ while [ -z "$draining" ]; do
 	sed -n "${handled}p" "$file"
 	checkpoint "$handled"
 done
+exec 3>&- # required before reading the responses until EOF

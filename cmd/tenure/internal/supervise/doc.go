@@ -45,9 +45,8 @@ One checkpoint is written at a time. Lines that arrive during the write are queu
 newest of them. Each line gets its own response. Unread responses are kept in batches of equal outcomes. When there are
 more than 1,024 batches, the oldest are dropped.
 
-The supervisor closes descriptor 4 when the worker can expect no more responses: the worker has closed descriptor 3,
-or it should exit but all its threads are blocked on descriptor 4 (see onlyReads). Otherwise a program that reads
-its responses until EOF would never exit.
+The supervisor closes descriptor 4 when the worker has closed descriptor 3 and has all its responses. A worker that
+reads them until EOF without closing descriptor 3 never exits, so the report of a slow call names that cause.
 
 # Guarantees
 

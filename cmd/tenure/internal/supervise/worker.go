@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// unusedInterval is how often to check whether the worker is only waiting for responses.
+	// unusedInterval is how often to check whether the worker has closed descriptor 3.
 	unusedInterval = 500 * time.Millisecond
 
 	// A worker that exits up to drainDelay before its partition starts to drain still counts as drained.
@@ -167,8 +167,8 @@ func (w *worker) awaitStart() {
 	}
 }
 
-// endUnusedResponses closes descriptor 4 when the worker can expect no more responses. Otherwise a worker that reads
-// them until EOF would never exit.
+// endUnusedResponses closes descriptor 4 when the worker has closed descriptor 3 and has all its responses. Otherwise a
+// worker that reads them until EOF would never exit.
 func (w *worker) endUnusedResponses() {
 	// The relay's next line if the previous check found the worker waiting for EOF, and otherwise 0.
 	previous := 0
@@ -182,14 +182,14 @@ func (w *worker) endUnusedResponses() {
 			return
 		}
 
-		next := w.relay.nextLine()
-		if next > 0 && !w.onlyAwaitsResponses() {
-			next = 0
+		// If a launcher has closed both descriptors, its program may still open them through /proc.
+		next := 0
+		if pipes.IsClosed(w.checkpoints.ours) && !pipes.IsClosed(w.responses.ours) {
+			next = w.relay.nextLine()
 		}
 
-		// One check is not enough, because the worker keeps running during it. It could write a checkpoint after we have
-		// asked the relay, and then block to read the response, which we would take for waiting for EOF. So two checks
-		// must agree, with no line in between.
+		// One check is not enough. Such a program may open descriptor 3 for each line, and wait for the response to one
+		// that the relay has yet to read. So two checks must agree, with no line in between.
 		if next > 0 && next == previous {
 			w.relay.advance(relayResponded)
 			return
@@ -197,23 +197,6 @@ func (w *worker) endUnusedResponses() {
 
 		previous = next
 	}
-}
-
-// onlyAwaitsResponses reports whether the worker has closed descriptor 3 but not 4, or should exit but is blocked
-// reading descriptor 4. For example, Node does not exit while a Readable is attached to it, nor Python while a thread
-// reads it.
-func (w *worker) onlyAwaitsResponses() bool {
-	if pipes.IsClosed(w.checkpoints.ours) {
-		return !pipes.IsClosed(w.responses.ours)
-	}
-
-	shouldExit := w.finishes || isDraining(w.partition)
-	if !shouldExit {
-		return false
-	}
-
-	pipe, err := w.responses.ours.Stat()
-	return err == nil && onlyReads(w.process.Pid(), pipe)
 }
 
 // awaitExit waits until the worker's process group has exited, and reports whether the partition was draining. It

@@ -168,7 +168,7 @@ func isBusy(pid int) bool {
 		return false
 	}
 
-	for thread := range Threads(pid) {
+	for thread := range threadsOf(pid) {
 		if runnable, _ := stateOf(thread); runnable {
 			return true
 		}
@@ -210,9 +210,9 @@ func readStart(path string) string {
 	return string(start[:max(n, 0)])
 }
 
-// Threads iterates over the /proc directories of all threads of a process and its descendants. It misses descendants if
-// the kernel does not list children in /proc.
-func Threads(pid int) iter.Seq[string] {
+// threadsOf iterates over the /proc directories of all threads of a process and its descendants. It misses descendants
+// if the kernel does not list children in /proc.
+func threadsOf(pid int) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		queue := []string{strconv.Itoa(pid)}
 		for len(queue) > 0 {

@@ -9,17 +9,17 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit"
 )
 
-// These programs read descriptor 4 until EOF, and keep descriptor 3 open. In a job they exit when nothing else is left
-// to do, and otherwise when they are drained.
+// These programs close descriptor 3 after their last line, and exit when descriptor 4 has reached EOF.
 func TestDescriptors_WorkerReadsResponsesUntilEOF(t *testing.T) {
 	t.Parallel()
 	const stream = `const fs = require("node:fs"), readline = require("node:readline");
 		readline.createInterface({ input: fs.createReadStream(null, { fd: 4 }) }).on("line", (l) => console.log(l));
-		fs.writeSync(3, '{"sequence_number":1}\n');`
+		fs.writeSync(3, '{"sequence_number":1}\n'); fs.closeSync(3);`
 	for name, program := range map[string][]string{
-		"shell": {"sh", "-c", `trap : TERM; echo '{"sequence_number":1}' >&3; while read line; do echo "$line"; done <&4`},
-		"a child": {"sh", "-c", `trap : TERM; sh -c 'echo "{\"sequence_number\":1}" >&3; while read line; do echo "$line"
-			done <&4'; exit 0`},
+		"shell": {"sh", "-c", `trap : TERM; echo '{"sequence_number":1}' >&3; exec 3>&-
+			while read line; do echo "$line"; done <&4`},
+		"a child": {"sh", "-c", `trap : TERM; echo '{"sequence_number":1}' >&3; exec 3>&-
+			sh -c 'while read line; do echo "$line"; done <&4'; exit 0`},
 		"python": {"python3", "-uc", `
 import signal, threading
 def watch():
@@ -28,7 +28,8 @@ def watch():
 signal.signal(signal.SIGTERM, lambda *_: None)
 threading.Thread(target=watch).start()
 reports = open(3, "w", buffering=1)
-print('{"sequence_number":1}', file=reports)`},
+print('{"sequence_number":1}', file=reports)
+reports.close()`},
 		"node": {"node", "-e", stream + `process.on("SIGTERM", () => {});`},
 		"node exit": {"node", "-e", stream + `const exit = () => process.exit(0);
 			process.on("SIGTERM", exit); setTimeout(exit, 500)`},
