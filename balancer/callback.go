@@ -17,7 +17,7 @@ const callbackStopTimeout = time.Second
 // use ctx. If f ignores the cancellation, callback keeps waiting while the member runs, so that hung calls do not pile
 // up, and Member.Alive fails. A member that is leaving waits only for callbackStopTimeout.
 func callback[T any](ctx context.Context, e *env, name string, f func() (T, error)) (T, error) {
-	defer e.timeCall(driver.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
+	defer e.timeCall(driver.Timed{Purpose: name, Began: time.Now()}, "", func(driver.Timed, time.Duration) {})()
 
 	var result, zero T
 	err := errGoexit // stays if f calls runtime.Goexit

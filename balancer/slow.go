@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -14,10 +15,10 @@ import (
 // oldest one of each partition in its failure record. It never interrupts them: the stall limit does that.
 
 // timeCall logs a call when it becomes slow, and again each time its duration doubles, until stop is called. Each time,
-// it also passes the duration to slow. stop must be called exactly once. It waits for slow to return, and reports
-// whether slow was ever called.
+// it also passes the call and its duration to slow. stop must be called exactly once. It waits for slow to return, and
+// reports whether slow was ever called.
 func (e *env) timeCall(
-	call driver.Timed, partition string, slow func(took time.Duration),
+	call driver.Timed, partition string, slow func(call driver.Timed, took time.Duration),
 ) (stop func() (wasSlow bool)) {
 	stopped, ended := make(chan struct{}), make(chan struct{})
 	took := driver.SlowAfter(e.options.DrainTimeout)
@@ -33,8 +34,9 @@ func (e *env) timeCall(
 				took *= 2
 			}
 
-			e.logSlowCall(call, partition, took)
-			slow(took)
+			explained := e.explainCall(call, partition)
+			e.logSlowCall(explained, partition, took)
+			slow(explained, took)
 			isSlow = true
 
 			took *= 2
@@ -57,6 +59,17 @@ func (e *env) timeCall(
 	}
 }
 
+// explainCall adds what the driver knows to a call of the handler function.
+func (e *env) explainCall(call driver.Timed, partition string) driver.Timed {
+	if call.Purpose == "" {
+		activity := e.options.Driver.ActivityOf(partition)
+		call.Purpose = activity.Purpose
+		call.Remedy = activity.Remedy
+	}
+
+	return call
+}
+
 func (e *env) logSlowCall(call driver.Timed, partition string, took time.Duration) {
 	fields := positionFields(call.Event)
 	if partition != "" {
@@ -67,10 +80,12 @@ func (e *env) logSlowCall(call driver.Timed, partition string, took time.Duratio
 		fields = append(fields, zap.String("call", call.Purpose))
 	}
 
+	remedy := cmp.Or(call.Remedy, "if it hangs, look for a lock or an exhausted connection pool; otherwise do less in "+
+		"each call, or raise Options.DrainTimeout (--drain-timeout)")
+
 	e.log.Warn("call takes more than half of the drain timeout", append(fields,
 		zap.Int("seconds", int(took.Seconds())), zap.Duration("timeout", e.options.DrainTimeout),
-		zap.String("remedy", "if it hangs, look for a lock or an exhausted connection pool; otherwise do less in each "+
-			"call, or raise Options.DrainTimeout (--drain-timeout)"))...)
+		zap.String("remedy", remedy))...)
 }
 
 // slowCalls are the slow calls of one run. There can be several, such as a flush during a skip.
@@ -79,8 +94,8 @@ type slowCalls struct {
 	took map[*driver.Timed]time.Duration
 }
 
-// set records how long a call has run. A duration of 0 means that it has returned.
-func (all *slowCalls) set(call *driver.Timed, took time.Duration) {
+// set records a call's latest description, and how long it has run. A duration of 0 means that it has returned.
+func (all *slowCalls) set(call *driver.Timed, latest driver.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 
@@ -93,6 +108,7 @@ func (all *slowCalls) set(call *driver.Timed, took time.Duration) {
 		all.took = make(map[*driver.Timed]time.Duration)
 	}
 
+	*call = latest
 	all.took[call] = took
 }
 
@@ -113,15 +129,16 @@ func (all *slowCalls) oldest() (oldest driver.Timed, took time.Duration) {
 
 // Time implements [driver.Run]. The loop must not call end, which posts to it.
 func (r *handlerRun) Time(call driver.Timed) (end func()) {
-	set := func(took time.Duration) {
-		r.slow.set(&call, took)
+	var entry driver.Timed
+	set := func(latest driver.Timed, took time.Duration) {
+		r.slow.set(&entry, latest, took)
 		r.loop.post(slowCallMsg{slot: r.slot})
 	}
 
 	stop := r.env.timeCall(call, r.ID(), set)
 	return func() {
 		if stop() {
-			set(0)
+			set(call, 0)
 		}
 	}
 }

@@ -69,7 +69,9 @@ func (r *partRun) stepInterruptible(ctx context.Context, part Part, _ tenure.Pos
 	defer call.returned.Store(true)
 
 	if limit := r.job.options.StallLimit; limit > 0 {
-		call.stalls = time.AfterFunc(limit, func() { cancel(stall.ErrStalled) })
+		// The function uses its own timer, so that must be assigned before it can fire.
+		call.stalls = time.AfterFunc(math.MaxInt64, func() { call.cancelIfStalled(cancel) })
+		call.stalls.Reset(limit)
 		defer call.stalls.Stop()
 	}
 
@@ -79,6 +81,19 @@ func (r *partRun) stepInterruptible(ctx context.Context, part Part, _ tenure.Pos
 	}
 
 	return tenure.Position{}, done, err
+}
+
+// cancelIfStalled is called at the stall limit. If the driver excuses some of that time, the call gets as much more.
+func (c *Call) cancelIfStalled(cancel context.CancelCauseFunc) {
+	options := &c.run.job.options
+
+	activeSince := options.Driver.ActivityOf(c.run.part.ID).Since
+	if wait := time.Until(activeSince.Add(options.StallLimit)); wait > 0 {
+		c.stalls.Reset(wait)
+		return
+	}
+
+	cancel(stall.ErrStalled)
 }
 
 // restartTimers makes the call count as slow, and toward the stall limit, from now.

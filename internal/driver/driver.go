@@ -35,6 +35,10 @@ type Config struct {
 	// within the drain timeout.
 	BatchLimit func(partition string) int
 
+	// Activity describes a partition's running handler. It must not block. "tenure run" sets it, because its workers can
+	// be held up by the reader of its standard output.
+	Activity func(partition string) Activity
+
 	// Partitions replaces the member's balancer.Source, and follows the same rules.
 	Partitions func(ctx context.Context, records *groups.Store) ([]string, error)
 
@@ -56,6 +60,26 @@ type Config struct {
 	// left to assign, and the source lists nothing new. If it returns true, the member leaves, and Member.Run returns
 	// nil.
 	Exhausted func(ctx context.Context, records *groups.Store) (bool, error)
+}
+
+// Activity is what a driver knows about a running handler, and the member cannot see. The zero value adds nothing.
+type Activity struct {
+	// Since is the handler's last progress, moved forward by the time that it has waited through no fault of its own.
+	// The handler does not stall until a stall limit after that.
+	Since time.Time
+
+	// Purpose and Remedy explain the call of the handler function if it is slow now, see [Timed].
+	Purpose string
+	Remedy  string
+}
+
+// ActivityOf calls c.Activity, if it is set.
+func (c *Config) ActivityOf(partition string) Activity {
+	if c.Activity == nil {
+		return Activity{}
+	}
+
+	return c.Activity(partition)
 }
 
 // Copy returns a copy that the caller can change. c may be nil.
