@@ -5,8 +5,6 @@ import (
 	"os"
 	"syscall"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 )
 
@@ -28,10 +26,10 @@ func pipeOf(w io.Writer) syscall.Conn {
 }
 
 // unread returns the number of unread bytes in the pipe, or 0 if there is no pipe or the system does not report it.
-func (o *output) unread() (count int) {
-	if o.pipe != nil {
-		pipes.Control(o.pipe, func(fd int) { count, _ = unix.IoctlGetInt(fd, countUnread) })
+func (o *output) unread() int {
+	if o.pipe == nil {
+		return 0
 	}
 
-	return count
+	return pipes.Unread(o.pipe)
 }

@@ -35,3 +35,10 @@ func IsClosed(end syscall.Conn) (closed bool) {
 
 	return closed
 }
+
+// Unread returns the number of bytes in a pipe, or 0 if this end is closed. Only Linux also reports it for the write
+// end.
+func Unread(end syscall.Conn) (count int) {
+	Control(end, func(fd int) { count, _ = unix.IoctlGetInt(fd, countUnread) })
+	return count
+}

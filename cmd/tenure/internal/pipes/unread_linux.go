@@ -1,0 +1,6 @@
+package pipes
+
+import "golang.org/x/sys/unix"
+
+// countUnread is the ioctl request FIONREAD.
+const countUnread = unix.TIOCINQ
