@@ -49,6 +49,9 @@ type fleet struct {
 	pause     string // seconds between two beats
 	ids       []string
 	ttl       time.Duration // of the leases
+
+	// redirect changes the standard output or standard error of the commands that are started, unless it is nil.
+	redirect func(*exec.Cmd)
 }
 
 // TTLs of leases. A test that waits for a lease to expire uses runTTL. A lease with longTTL does not expire, even on a
@@ -121,6 +124,9 @@ func (f *fleet) start(args ...string) *runner {
 	stdout, err := r.StdoutPipe()
 	require.NoError(f.t, err)
 	r.pipe, r.stdout = stdout, bufio.NewReader(stdout)
+	if f.redirect != nil {
+		f.redirect(r.Cmd)
+	}
 	require.NoError(f.t, r.Start())
 	r.ended = sync.OnceValue(r.Wait)
 	f.t.Cleanup(func() {

@@ -34,7 +34,8 @@ let offset = Number(process.env.TENURE_WORKER_OFFSET ?? 0);
 while (!draining) {
   const before = offset;
   for (const event of lines(events, offset)) {
-    process.stdout.write(event);
+    // If the pipe is full, Node buffers the line, and the checkpoint would overtake it.
+    await new Promise((written) => process.stdout.write(event, written));
     offset += event.length;
     await checkpoint(offset);
     if (draining) break;

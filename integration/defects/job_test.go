@@ -27,5 +27,11 @@ func jobs() []Defect {
 		{"A worker that stops midway with status 0 has done its part", []build.Edit{
 			edit(supervise, "worker.go", `w.uninterruptible && exitErr == nil`, `w.finishes && exitErr == nil`),
 		}, Finder{supervise, "TestHandle_InterruptibleWorkerMustReportDone"}},
+		{"A part is done before its worker's output is printed", []build.Edit{
+			edit(supervise, "worker.go", `w.stdout.await(ctx, everything)`, `w.stdout.await(ctx, 0)`),
+		}, Finder{supervise, "TestStdout_ExitDoesNotWaitForEOF"}},
+		{"A worker's checkpoint overtakes the lines that are still in its pipe", []build.Edit{
+			edit(supervise, "stdout.go", `c.read + int64(pipes.Unread(c.from))`, `c.read + 0*int64(pipes.Unread(c.from))`),
+		}, Finder{supervise, "TestStdout_CheckpointsAdvanceWhileReaderIsBehind"}},
 	}
 }

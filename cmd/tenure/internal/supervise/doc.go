@@ -53,6 +53,8 @@ reads them until EOF without closing descriptor 3 never exits, so the report of 
   - All processes of the worker's group have exited before Handle returns, and before the lease can expire. So no two
     workers of a partition run at the same time. Package guard lists the exceptions.
   - All checkpoints that a worker wrote before it exited are stored in the order of their lines, unless the partition
-    was lost.
+    was lost or the worker's standard output could not be printed.
+  - A checkpoint is stored only after the complete lines that the worker wrote before it to descriptor 1 are printed,
+    and a part is done only after all of its output is. See stdoutCopier.
 */
 package supervise

@@ -18,6 +18,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/charmbracelet/x/ansi"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/redact"
@@ -118,8 +119,8 @@ const (
 	// full pipe must not block the worker.
 	stderrTimeout = time.Second
 
-	// closeTimeout bounds Close. It is reached only if the output's reader is stuck, or if a process that has left its
-	// worker's process group still holds the output open.
+	// closeTimeout bounds Close, and the end of Flush. It is reached only if the output's reader is stuck, or if a process
+	// that has left its worker's process group still holds the output open.
 	closeTimeout = time.Second
 )
 
@@ -134,6 +135,9 @@ type Output struct {
 
 	// workers counts the calls of open, which gives each worker a number for the sinks.
 	workers atomic.Int64
+
+	// unprinted counts the workers that are running, or whose standard output is not printed yet.
+	unprinted sync.WaitGroup
 
 	copying sync.WaitGroup
 	closing context.Context //nolint:containedctx // Close cancels it to stop the copying.
@@ -178,38 +182,64 @@ func NewRawOutput(stdout, stderr io.Writer, failed func(error)) *Output {
 	return o
 }
 
-// open returns a worker's descriptors 1 and 2. The caller must call closeBoth once the guard has its copies or has
-// failed to start. tail receives the last lines of standard error.
-func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.File, closeBoth func(), err error) {
+// workerOutput is a worker's descriptors 1 and 2.
+type workerOutput struct {
+	stdout, stderr *os.File
+	copier         *stdoutCopier
+}
+
+// closeFiles closes our copies of the descriptors. Call it once the guard has its own, or has failed to start.
+func (w workerOutput) closeFiles() {
+	// We have written nothing.
+	_ = w.stdout.Close()
+	_ = w.stderr.Close()
+}
+
+// open returns a worker's descriptors 1 and 2. tail receives the last lines of standard error.
+func (o *Output) open(partition string, tail *lastLines, log *zap.Logger) (workerOutput, error) {
 	format := o.formatFor(partition)
 	worker := o.workers.Add(1)
 
-	// Standard output may be the worker's product, so it is never dropped: a slow reader slows the worker down.
-	stdout, err = o.newPipe(func(line []byte) { o.stdout.write(worker, format(line)) }, func() {})
-	if err != nil {
-		return nil, nil, nil, err
-	}
-
 	// Standard error is a log. If its reader hangs, the pipe would fill up and block the worker, so lines are dropped.
+	// The sink reports a write that fails.
 	printing := timelimit.NewCalls(stderrTimeout, func(dropped int) {
-		o.stderr.write(worker, format(fmt.Appendf(nil,
+		_ = o.stderr.write(worker, format(fmt.Appendf(nil,
 			"tenure: %d lines are missing, because nobody read standard error\n", dropped)))
 	})
 
-	stderr, err = o.newPipe(func(line []byte) {
-		tail.add(line)
-		text := format(line)
-		printing.Do(func() { o.stderr.write(worker, text) })
-	}, func() { close(tail.read) })
+	stderr, stderrWriter, err := os.Pipe()
 	if err != nil {
-		return nil, nil, nil, errors.Join(err, stdout.Close())
+		return workerOutput{}, fmt.Errorf("make a pipe: %w", err)
 	}
 
-	return stdout, stderr, func() {
-		// The worker has copies, and nothing was written.
-		_ = stdout.Close()
-		_ = stderr.Close()
-	}, nil
+	o.startCopying(stderr, func() {
+		defer close(tail.read)
+
+		copyLines(stderr, func(line []byte) {
+			tail.add(line)
+			text := format(line)
+			printing.Do(func() { _ = o.stderr.write(worker, text) })
+		})
+	})
+
+	// Standard output may be the worker's product, so it is never dropped: a slow reader slows the worker down.
+	stdout, stdoutWriter, err := os.Pipe()
+	if err != nil {
+		return workerOutput{}, errors.Join(fmt.Errorf("make a pipe: %w", err), stderrWriter.Close())
+	}
+
+	copier := &stdoutCopier{
+		from:     stdout,
+		write:    func(line []byte) error { return o.stdout.write(worker, format(line)) },
+		log:      log,
+		advanced: make(chan struct{}, 1),
+		end:      everything,
+	}
+
+	o.unprinted.Add(1)
+	o.startCopying(stdout, func() { copier.run(o.unprinted.Done) })
+
+	return workerOutput{stdout: stdoutWriter, stderr: stderrWriter, copier: copier}, nil
 }
 
 // prefix returns a partition's ID, padded to the longest ID and followed by a bar.
@@ -233,23 +263,16 @@ func prefix(partition string, all []string, color bool) string {
 	return prefix
 }
 
-// newPipe returns the write end of a pipe and calls write for each line written to it. It calls ended once all copies
-// of that end, or the output itself, are closed.
-func (o *Output) newPipe(write func(line []byte), ended func()) (*os.File, error) {
-	reader, writer, err := os.Pipe()
-	if err != nil {
-		return nil, fmt.Errorf("make a pipe: %w", err)
-	}
+// startCopying runs a function that reads a pipe. It closes the pipe when that returns, or when the output is closed.
+func (o *Output) startCopying(pipe *os.File, copyAll func()) {
+	closePipe := func() { _ = pipe.Close() } // It was only read.
 
 	o.copying.Go(func() {
-		defer ended()
-		defer reader.Close() //nolint:errcheck // It was only read.
-		defer context.AfterFunc(o.closing, func() { _ = reader.SetReadDeadline(time.Now()) })()
+		defer closePipe()
+		defer context.AfterFunc(o.closing, closePipe)()
 
-		copyLines(reader, write)
+		copyAll()
 	})
-
-	return writer, nil
 }
 
 // copyLines calls write for each line, and for each part of a line that is longer than maxLineSize.
@@ -311,40 +334,77 @@ func jsonLine(opening, line []byte) []byte {
 	}
 }
 
-// Close waits up to a second until everything that workers have written is printed. Later output is lost.
-func (o *Output) Close() {
-	copied := make(chan struct{})
-	go func() {
-		defer close(copied)
+// errUnread means that [Output.Flush] has stopped waiting for the reader of standard output.
+var errUnread = errors.New("standard output was not read in time")
 
-		o.copying.Wait()
-	}()
-
+// Flush waits until the standard output of all workers is printed, and returns an error if any of it is not. They
+// must have exited. [Supervisor.Handle] has waited for most, but not for those that stalled or lost their partitions.
+func (o *Output) Flush(ctx context.Context) error {
+	printed := whenDone(&o.unprinted)
 	select {
-	case <-copied:
+	case <-printed:
+	case <-ctx.Done():
+	}
+
+	// If the drain timeout has just killed a worker, even a fast reader may not have its last lines yet.
+	select {
+	case <-printed:
+		return o.stdout.failure()
+	case <-time.After(closeTimeout):
+		return errUnread
+	}
+}
+
+// Close waits up to a second for what [Output.Flush] does not cover: standard error, and the output of daemons. Later
+// output is lost.
+func (o *Output) Close() {
+	select {
+	case <-whenDone(&o.copying):
 	case <-time.After(closeTimeout):
 	}
 
 	o.cancel()
 }
 
+// whenDone returns a channel that is closed when a group is done.
+func whenDone(group *sync.WaitGroup) <-chan struct{} {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+
+		group.Wait()
+	}()
+
+	return done
+}
+
 // sink is a writer that all workers share.
 type sink struct {
-	mu      sync.Mutex
+	broken atomic.Pointer[error] // the first write that has failed
+
+	mu      sync.Mutex // held during a write, which can block forever
 	w       io.Writer
 	failed  func(error)
-	broken  bool  // a write has failed
 	midLine int64 // the worker whose last line is unterminated, or 0
 }
 
-// write writes a worker's line unless an earlier write has failed. It first terminates another worker's incomplete
-// line.
-func (s *sink) write(worker int64, line []byte) {
+// failure returns the error of the write that has failed, or nil.
+func (s *sink) failure() error {
+	if err := s.broken.Load(); err != nil {
+		return *err
+	}
+
+	return nil
+}
+
+// write writes a worker's line, unless an earlier write has failed: then it returns that error. It first terminates
+// another worker's incomplete line.
+func (s *sink) write(worker int64, line []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.broken {
-		return
+	if err := s.failure(); err != nil {
+		return err
 	}
 
 	if s.midLine != 0 && s.midLine != worker {
@@ -357,7 +417,9 @@ func (s *sink) write(worker int64, line []byte) {
 	}
 
 	if _, err := s.w.Write(line); err != nil {
-		s.broken = true
+		s.broken.Store(new(err))
 		s.failed(err)
 	}
+
+	return s.failure()
 }

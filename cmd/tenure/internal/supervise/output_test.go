@@ -12,19 +12,20 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 )
 
 func TestOutput_Prefixed(t *testing.T) {
 	printed, errs := newTranscript(), newTranscript()
 	o := NewPrefixedOutput(printed, errs, []string{"0", "10", "ü"}, false, func(err error) { panic(err) })
 	for _, partition := range []string{"0", "10"} {
-		stdout, stderr, started, err := o.open(partition, newLastLines())
+		opened, err := o.open(partition, newLastLines(), zap.NewNop())
 		require.NoError(t, err)
-		_, err = stdout.WriteString("one\n\ntwo\r\nno end")
+		_, err = opened.stdout.WriteString("one\n\ntwo\r\nno end")
 		require.NoError(t, err)
-		_, err = stderr.WriteString(strings.Repeat("x", maxLineSize+1) + "\n" + strings.Repeat("y", 70_000) + "\n")
+		_, err = opened.stderr.WriteString(strings.Repeat("x", maxLineSize+1) + "\n" + strings.Repeat("y", 70_000) + "\n")
 		require.NoError(t, err)
-		started()
+		opened.closeFiles()
 	}
 	o.copying.Wait() // Close waits only for a second.
 	o.Close()
@@ -42,12 +43,12 @@ func TestOutput_Prefixed(t *testing.T) {
 func TestOutput_JSON(t *testing.T) {
 	printed := newTranscript()
 	o := NewJSONOutput(printed, printed, func(err error) { panic(err) })
-	stdout, _, started, err := o.open("eu", newLastLines())
+	opened, err := o.open("eu", newLastLines(), zap.NewNop())
 	require.NoError(t, err)
-	_, err = stdout.WriteString(`{"level":"info","msg":"hello"}` + "\n{}\n" + ` { "partition" : 7 } ` + "\r\n" +
+	_, err = opened.stdout.WriteString(`{"level":"info","msg":"hello"}` + "\n{}\n" + ` { "partition" : 7 } ` + "\r\n" +
 		"plain \"text\"\n{broken\n[1]\n\n\xff")
 	require.NoError(t, err)
-	started()
+	opened.closeFiles()
 	o.copying.Wait()
 	o.Close()
 	require.Equal(t, []string{
@@ -86,13 +87,13 @@ func (w blockedWriter) Write(line []byte) (int, error) {
 func TestOutput_DropsLinesWhileStderrIsBlocked(t *testing.T) {
 	errs := blockedWriter{newTranscript(), make(chan struct{})}
 	o := NewPrefixedOutput(io.Discard, errs, []string{"0"}, false, func(err error) { panic(err) })
-	_, stderr, started, err := o.open("0", newLastLines())
+	opened, err := o.open("0", newLastLines(), zap.NewNop())
 	require.NoError(t, err)
 	for range 1000 { // more than a pipe holds
-		_, err = stderr.WriteString(strings.Repeat("x", 1000) + "\n")
+		_, err = opened.stderr.WriteString(strings.Repeat("x", 1000) + "\n")
 		require.NoError(t, err)
 	}
-	started()
+	opened.closeFiles()
 	o.copying.Wait()
 	close(errs.blocked)
 	errs.await(t, "0 | tenure: 999 lines are missing, because nobody read standard error")
@@ -106,13 +107,13 @@ func (brokenWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 func TestOutput_AfterWriteError(t *testing.T) {
 	var failures []error
 	o := NewPrefixedOutput(brokenWriter{}, io.Discard, nil, false, func(err error) { failures = append(failures, err) })
-	stdout, _, started, err := o.open("0", newLastLines())
+	opened, err := o.open("0", newLastLines(), zap.NewNop())
 	require.NoError(t, err)
 	for range 1000 { // more than a pipe holds, so the lines must still be read
-		_, err = stdout.WriteString(strings.Repeat("x", 1000) + "\n")
+		_, err = opened.stdout.WriteString(strings.Repeat("x", 1000) + "\n")
 		require.NoError(t, err)
 	}
-	started()
+	opened.closeFiles()
 	o.Close()
 	require.Equal(t, []error{io.ErrClosedPipe}, failures)
 }
@@ -120,13 +121,13 @@ func TestOutput_AfterWriteError(t *testing.T) {
 // Close does not wait for a process that keeps its output open.
 func TestOutput_CloseDoesNotWaitForOpenPipe(t *testing.T) {
 	o := NewPrefixedOutput(io.Discard, io.Discard, nil, false, nil)
-	stdout, stderr, _, err := o.open("0", newLastLines())
+	opened, err := o.open("0", newLastLines(), zap.NewNop())
 	require.NoError(t, err)
 	o.Close()
 	o.copying.Wait()
-	_, err = stdout.WriteString("x\n")
+	_, err = opened.stdout.WriteString("x\n")
 	require.Error(t, err)
-	require.NoError(t, errors.Join(stdout.Close(), stderr.Close()))
+	require.NoError(t, errors.Join(opened.stdout.Close(), opened.stderr.Close()))
 }
 
 // Lines are unchanged, including long and unterminated ones.
@@ -157,20 +158,20 @@ func TestOutput_RawLinesDoNotInterleave(t *testing.T) {
 	want := make(map[string]int)
 	var writing sync.WaitGroup
 	for _, partition := range []string{"anna", "ben", "cleo"} {
-		stdout, stderr, _, err := o.open(partition, newLastLines())
+		opened, err := o.open(partition, newLastLines(), zap.NewNop())
 		require.NoError(t, err)
-		require.NoError(t, stderr.Close())
+		require.NoError(t, opened.stderr.Close())
 		long := strings.Repeat(partition, 20_000)
 		want[partition+" is "+long+"\n"] = 50
 		writing.Go(func() {
 			for range 50 {
 				for _, piece := range []string{partition, " is ", long, "\n"} {
-					if _, err := stdout.WriteString(piece); err != nil {
+					if _, err := opened.stdout.WriteString(piece); err != nil {
 						t.Errorf("write a piece of a line: %v", err)
 					}
 				}
 			}
-			_ = stdout.Close()
+			_ = opened.stdout.Close()
 		})
 	}
 	writing.Wait()
@@ -191,7 +192,7 @@ func TestOutput_RawLineAfterUnterminatedLine(t *testing.T) {
 		worker int64
 		text   string
 	}{{1, "one"}, {1, " line\n"}, {1, "no end"}, {2, "another line\n"}, {1, "the last"}} {
-		s.write(write.worker, []byte(write.text))
+		require.NoError(t, s.write(write.worker, []byte(write.text)))
 	}
 	require.Equal(t, "one line\nno end\nanother line\nthe last", printed.String())
 }

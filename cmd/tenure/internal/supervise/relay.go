@@ -64,7 +64,7 @@ func outcomeOf(err error) (outcome, string) {
 	case errors.Is(err, tenure.ErrInvalidArgument):
 		result = invalid
 	case errors.Is(err, tenure.ErrOwnershipLost), errors.Is(err, tenure.ErrCheckpointConflict),
-		errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		errors.Is(err, errNotPrinted), errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		result = rejected
 	}
 
@@ -263,7 +263,7 @@ func (r *relay) advance(to relayState) {
 
 // saveCheckpoints keeps storing the newest checkpoint until descriptor 3 reaches EOF. A checkpoint that is still queued
 // then stays in r.newest, to be stored together with the partition's release.
-func (r *relay) saveCheckpoints(p Partition) {
+func (r *relay) saveCheckpoints(save func(tenure.Position) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -283,7 +283,7 @@ func (r *relay) saveCheckpoints(p Partition) {
 
 		// Lines that arrive during the write stay queued for the next one.
 		r.mu.Unlock()
-		result, reason := outcomeOf(p.Checkpoint(*next))
+		result, reason := outcomeOf(save(*next))
 		if result != durable {
 			r.log.Warn("worker's checkpoint not stored", zap.Stringer("position", next),
 				zap.String("outcome", string(result)), zap.String("reason", reason))

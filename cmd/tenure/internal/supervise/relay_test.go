@@ -49,7 +49,7 @@ func TestRelay_CoalescesQueuedCheckpoints(t *testing.T) {
 	go r.readLines(pipe)
 	go func() {
 		defer close(saved)
-		r.saveCheckpoints(p)
+		r.saveCheckpoints(p.Checkpoint)
 	}()
 	// write writes lines and waits until this number of lines has no response.
 	write := func(text string, unanswered int) {
@@ -200,7 +200,7 @@ func TestRelay_BlocksWhenFull(t *testing.T) {
 	}
 	r.mu.Unlock()
 	p := newFakePartition("0")
-	r.saveCheckpoints(p)
+	r.saveCheckpoints(p.Checkpoint)
 	last := p.checkpoints()
 	if rest := r.newest; rest != nil {
 		last = []string{position{*rest}.String()}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
@@ -79,6 +80,7 @@ type Supervisor struct {
 	guard   *guard.Guard
 	secrets *redact.Environment
 	queued  chan struct{} // a semaphore for the workers queued in the guard
+	workers sync.Map      // the *worker of each partition ID, for Activity
 
 	checkGuard *guard.Guard // a guard runs only one program
 	checking   sync.Mutex   // held during Check
@@ -119,8 +121,8 @@ func (s *Supervisor) Close() {
 // worker's process group have exited, or the guard has abandoned them.
 //
 // It returns nil if the worker has finished its part of a job, and [ErrStopped] if the worker stopped, or
-// never started, because the partition is draining. If ctx is canceled, it returns the cause regardless of the exit
-// status. Any other error describes the worker's failure.
+// never started, because the partition is draining, or if its output could not be written. If ctx is canceled, it
+// returns the cause regardless of the exit status. Any other error describes the worker's failure.
 func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	if err := s.awaitTurn(ctx, p); err != nil {
 		return err
@@ -134,7 +136,11 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 		return fmt.Errorf("start the worker: %w", err)
 	}
 
-	w.startRelay()
+	// If the member has stopped waiting for this call, the partition's next one may have replaced the entry.
+	s.workers.Store(p.ID(), w)
+	defer s.workers.CompareAndDelete(p.ID(), w)
+
+	w.startRelay(ctx)
 
 	// The worker keeps its slot for as long as it is queued in the guard.
 	w.running.Go(func() {
@@ -146,6 +152,16 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	drained := w.awaitExit(ctx)
 	w.awaitCheckpoints()
 	return w.conclude(ctx, drained)
+}
+
+// Activity implements [driver.Config].Activity. It keeps the member from blaming a worker for a slow reader.
+func (s *Supervisor) Activity(partition string) driver.Activity {
+	found, _ := s.workers.Load(partition)
+	if w, ok := found.(*worker); ok {
+		return w.activity()
+	}
+
+	return driver.Activity{}
 }
 
 // awaitTurn acquires a slot in s.queued, unless the partition drains or is lost first.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
@@ -39,6 +41,7 @@ var (
 type worker struct {
 	partition Partition
 	from      tenure.Position // where the worker starts
+	created   time.Time
 	log       *zap.Logger
 	secrets   *redact.Environment
 
@@ -49,11 +52,15 @@ type worker struct {
 
 	// Set by Supervisor.start.
 	process     *guard.Process
-	checkpoints workerPipe // descriptor 3
-	responses   workerPipe // descriptor 4
+	stdout      *stdoutCopier // descriptor 1
+	checkpoints workerPipe    // descriptor 3
+	responses   workerPipe    // descriptor 4
 
 	relay      *relay
 	stderrTail *lastLines
+
+	// progressed is the time of the worker's start or last checkpoint, on the clock of [worker.ownTime].
+	progressed atomic.Int64
 
 	saved   chan struct{}  // closed when descriptor 3 has reached EOF and no checkpoint is in flight
 	running sync.WaitGroup // the goroutines that close waits for
@@ -70,6 +77,7 @@ func (s *Supervisor) newWorker(p Partition) *worker {
 	return &worker{
 		partition:       p,
 		from:            p.Position(),
+		created:         time.Now(),
 		log:             log,
 		secrets:         s.secrets,
 		stopTimeout:     s.options.StopTimeout,
@@ -95,17 +103,19 @@ func (s *Supervisor) start(w *worker) (err error) {
 		return err
 	}
 
-	stdout, stderr, closeOutput, err := s.options.Output.open(w.partition.ID(), w.stderrTail)
+	output, err := s.options.Output.open(w.partition.ID(), w.stderrTail, w.log)
 	if err != nil {
 		return err
 	}
 
+	w.stdout = output.copier
+
 	environment := s.environment(w.partition, w.from, w.checkpoints, w.responses)
-	files := [...]*os.File{stdout, stderr, w.checkpoints.theirs, w.responses.theirs}
+	files := [...]*os.File{output.stdout, output.stderr, w.checkpoints.theirs, w.responses.theirs}
 	w.process, err = s.guard.Start(environment, files, w.partition.LeaseRemaining)
 
 	// The guard has copies now. If we kept ours, we would never see the worker close its ends of the pipes.
-	closeOutput()
+	output.closeFiles()
 	_ = w.checkpoints.theirs.Close()
 	_ = w.responses.theirs.Close()
 
@@ -146,16 +156,63 @@ func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints
 }
 
 // startRelay starts the goroutines that read descriptor 3, store its checkpoints and write descriptor 4.
-func (w *worker) startRelay() {
+func (w *worker) startRelay(ctx context.Context) {
 	w.running.Go(func() { w.relay.readLines(&reports{from: w.checkpoints.ours, exited: w.process.Done()}) })
 
 	w.running.Go(func() {
 		defer close(w.saved)
 
-		w.relay.saveCheckpoints(w.partition)
+		w.relay.saveCheckpoints(func(at tenure.Position) error { return w.checkpoint(ctx, at) })
 	})
 
 	w.running.Go(func() { w.relay.writeResponses(w.responses.ours, w.process.Done()) })
+}
+
+// checkpoint stores a position once the lines that the worker has written before it are printed. Otherwise they would
+// be lost if this process ended, because the next worker starts after them.
+func (w *worker) checkpoint(ctx context.Context, at tenure.Position) error {
+	if err := w.stdout.await(ctx, w.stdout.barrier()); err != nil {
+		return err
+	}
+
+	if err := w.partition.Checkpoint(at); err != nil {
+		return err
+	}
+
+	w.noteProgress()
+	return nil
+}
+
+// ownTime reads a clock that stands still while the worker's output waits to be printed, and reports whether it does.
+func (w *worker) ownTime() (now time.Duration, isWaiting bool) {
+	waited, isWaiting := w.stdout.waits()
+	return time.Since(w.created) - waited, isWaiting
+}
+
+func (w *worker) noteProgress() {
+	now, _ := w.ownTime()
+	w.progressed.Store(int64(now))
+}
+
+// activity describes the worker for the stall limit, and for the report of a slow call.
+func (w *worker) activity() driver.Activity {
+	progressed := time.Duration(w.progressed.Load())
+	now, isWaiting := w.ownTime()
+	since := time.Now().Add(progressed - now)
+
+	if isWaiting {
+		return driver.Activity{
+			Since:   since,
+			Purpose: "wait for the reader of standard output",
+			Remedy:  slowReaderRemedy,
+		}
+	}
+
+	return driver.Activity{
+		Since: since,
+		Remedy: "a worker that reads descriptor 4 until EOF must close descriptor 3 first; if it is busy, " +
+			"write checkpoints more often, or raise --drain-timeout",
+	}
 }
 
 // awaitStart waits until the worker has started or can no longer start.
@@ -259,8 +316,8 @@ func (w *worker) awaitCheckpoints() {
 	<-w.saved
 }
 
-// conclude stores the queued checkpoint, or passes it to the partition's release, and returns the result of
-// [Supervisor.Handle].
+// conclude waits for the worker's output, stores the queued checkpoint or passes it to the partition's release, and
+// returns the result of [Supervisor.Handle].
 func (w *worker) conclude(ctx context.Context, drained bool) error {
 	exitErr := w.process.Err()
 	last := w.relay.newest
@@ -284,6 +341,10 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 
 	stoppedByDrain := drained && !announced && w.wasInterrupted()
 
+	// The last checkpoint, and a part that is done, stand for all that the worker has written.
+	w.stdout.finish()
+	printErr := w.stdout.await(ctx, everything)
+
 	switch {
 	case ctx.Err() != nil:
 		w.log.Warn("worker stopped", zap.NamedError("status", exitErr), zap.Error(context.Cause(ctx)))
@@ -292,6 +353,11 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		}
 
 		return context.Cause(ctx)
+	case printErr != nil:
+		// The failed write stops the command. It is not the worker's failure, so it must not use up an attempt.
+		w.log.Warn("worker's result discarded", zap.NamedError("status", exitErr), zap.Error(printErr))
+
+		return ErrStopped
 	case done:
 		w.log.Info("worker finished")
 		w.saveLast(w.partition.Mark)
