@@ -55,6 +55,10 @@ type RewriteOptions struct {
 	// Progress is called after each transaction with the number of checkpoints that have been rewritten. Defaults to
 	// none.
 	Progress func(done int)
+
+	// Overtaken is called with each replaced checkpoint that is newer than the snapshot, because its owner stored it just
+	// before it lost the partition. The call is omitted if the transaction's response was lost. Defaults to none.
+	Overtaken func(replaced tenure.Checkpoint)
 }
 
 // RewriteCheckpoints replaces checkpoints, even with earlier positions. A checkpoint with neither a sequence number nor
@@ -70,11 +74,24 @@ type RewriteOptions struct {
 func (s *Store) RewriteCheckpoints(
 	ctx context.Context, since *Snapshot, checkpoints []tenure.Checkpoint, options *RewriteOptions,
 ) error {
+	all := make([]PartitionRecords, len(checkpoints))
+	for i, c := range checkpoints {
+		all[i] = since.RecordsAfter(c)
+	}
+
+	return s.RewriteRecords(ctx, since, all, options)
+}
+
+// RewriteRecords is like [Store.RewriteCheckpoints], but the caller states all records of each partition. Only the
+// checkpoint's LastModifiedTime is set by the store.
+func (s *Store) RewriteRecords(
+	ctx context.Context, since *Snapshot, all []PartitionRecords, options *RewriteOptions,
+) error {
 	if options == nil {
 		options = &RewriteOptions{}
 	}
 
-	if err := s.validateRewrites(since, checkpoints, options); err != nil {
+	if err := s.validateRewrites(since, all, options); err != nil {
 		return err
 	}
 
@@ -85,21 +102,19 @@ func (s *Store) RewriteCheckpoints(
 	defer leave()
 
 	// A transaction alerts each owner whose partitions it takes, so group the checkpoints by owner.
-	checkpoints = slices.SortedStableFunc(slices.Values(checkpoints), func(a, b tenure.Checkpoint) int {
-		return strings.Compare(since.Ownerships[a.PartitionID].OwnerID, since.Ownerships[b.PartitionID].OwnerID)
+	ownerOf := func(r PartitionRecords) string { return since.Ownerships[r.Checkpoint.PartitionID].OwnerID }
+	all = slices.SortedStableFunc(slices.Values(all), func(a, b PartitionRecords) int {
+		return strings.Compare(ownerOf(a), ownerOf(b))
 	})
 
-	for done := 0; done < len(checkpoints); {
-		ops := options.Ops
-		if done > 0 {
-			ops = nil
-		}
-
-		n, err := s.rewriteSome(ctx, since, checkpoints[done:], ops)
+	next := *options
+	for done := 0; done < len(all); {
+		n, err := s.rewriteSome(ctx, since, all[done:], next)
 		if err != nil {
-			return fmt.Errorf("%d of %d checkpoints were rewritten: %w", done, len(checkpoints), err)
+			return fmt.Errorf("%d of %d checkpoints were rewritten: %w", done, len(all), err)
 		}
 
+		next.Ops = nil
 		done += n
 		if options.Progress != nil {
 			options.Progress(done)
@@ -109,11 +124,12 @@ func (s *Store) RewriteCheckpoints(
 	return nil
 }
 
-func (s *Store) validateRewrites(since *Snapshot, checkpoints []tenure.Checkpoint, options *RewriteOptions) error {
+func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, options *RewriteOptions) error {
 	p := new(validate.Problems)
 	owned := &OwnedError{}
-	seen := make(map[string]bool, len(checkpoints))
-	for i, c := range checkpoints {
+	seen := make(map[string]bool, len(all))
+	for i, r := range all {
+		c := r.Checkpoint
 		p.Element("checkpoints", i)
 		if c.Group != since.Group {
 			p.Add("Group", c.Group.String(), since.Group.String()+", the snapshot's")
@@ -146,14 +162,18 @@ func (s *Store) validateRewrites(since *Snapshot, checkpoints []tenure.Checkpoin
 	return nil
 }
 
-// rewriteSome rewrites as many of the first checkpoints as fit in one transaction with ops, and returns their number.
+// rewriteSome rewrites as many of the first partitions as fit in one transaction with options.Ops, and returns their
+// number.
 func (s *Store) rewriteSome(
-	ctx context.Context, since *Snapshot, checkpoints []tenure.Checkpoint, ops []clientv3.Op,
+	ctx context.Context, since *Snapshot, targets []PartitionRecords, options RewriteOptions,
 ) (int, error) {
-	all := make([]rewrite, len(checkpoints))
-	for i, c := range checkpoints {
+	all := make([]rewrite, len(targets))
+	for i, target := range targets {
+		c := target.Checkpoint
 		all[i] = rewrite{
 			target:        c,
+			finished:      target.Finished,
+			attempts:      target.Attempts,
 			owner:         since.Ownerships[c.PartitionID],
 			writeID:       s.NewID(),
 			ownershipKey:  s.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
@@ -164,7 +184,7 @@ func (s *Store) rewriteSome(
 	n, response, err := s.Txn.CommitSome(ctx, len(all), func(n int) txn.Cond {
 		var read []clientv3.Op
 		var taken []tenure.Ownership
-		cond := txn.Cond{Then: slices.Clone(ops), Else: func() []clientv3.Op { return read }}
+		cond := txn.Cond{Then: slices.Clone(options.Ops), Else: func() []clientv3.Op { return read }}
 		for _, r := range all[:n] {
 			taken = append(taken, r.owner)
 			cond.If = append(cond.If, s.unchangedSince(since, r)...)
@@ -175,6 +195,10 @@ func (s *Store) rewriteSome(
 		cond.Then = append(cond.Then, s.alertOwners(taken)...)
 		return cond
 	})
+
+	if response.Succeeded && options.Overtaken != nil {
+		s.reportOvertaken(response, since, options.Overtaken)
+	}
 
 	if err != nil || response.Succeeded {
 		return n, err
@@ -202,9 +226,27 @@ func (s *Store) rewriteSome(
 	return 0, txn.UnknownIf(response.Repeated, conflictIn(response, since, all[:n]))
 }
 
+// reportOvertaken reports the checkpoints that a transaction has replaced, and that the snapshot does not have.
+func (s *Store) reportOvertaken(response txn.Result, since *Snapshot, report func(tenure.Checkpoint)) {
+	for _, op := range response.Responses {
+		// Only the operations on checkpoints ask for the previous record.
+		for _, kv := range append(op.GetResponseDeleteRange().GetPrevKvs(), op.GetResponsePut().GetPrevKv()) {
+			if kv.GetModRevision() > since.Revision {
+				// The key is our own, and members write valid checkpoints.
+				_, _, partition, _ := s.Keys.Parse(string(kv.Key))
+				replaced, _ := record.ReadCheckpoint(since.Group, partition, kv)
+				report(replaced)
+			}
+		}
+	}
+}
+
 // rewrite is one checkpoint to rewrite.
 type rewrite struct {
-	target  tenure.Checkpoint
+	target   tenure.Checkpoint
+	finished *Control
+	attempts *Attempts
+
 	owner   tenure.Ownership // in the snapshot, without an OwnerID if there was none
 	writeID string           // identifies the record that this rewrite puts
 
@@ -232,37 +274,51 @@ func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
 	}
 }
 
-// rewriteOps returns the operations that take the partition from its owner and replace its checkpoint.
+// rewriteOps returns the operations that take the partition from its owner and replace its records.
 func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpDelete(r.ownershipKey)}
 	if r.deletes() {
-		ops = append(ops, clientv3.OpDelete(r.checkpointKey))
+		ops = append(ops, clientv3.OpDelete(r.checkpointKey, clientv3.WithPrevKV()))
 	} else {
 		r.target.LastModifiedTime = time.Now()
-
-		// Keep the arrival rate, by which the planner balances.
-		r.target.State.Arrivals = since.Checkpoints[r.target.PartitionID].State.Arrivals
-		ops = append(ops, clientv3.OpPut(r.checkpointKey, string(record.EncodeCheckpoint(r.target, r.writeID))))
+		value := record.EncodeCheckpoint(r.target, r.writeID)
+		ops = append(ops, clientv3.OpPut(r.checkpointKey, string(value), clientv3.WithPrevKV()))
 	}
 
-	// A part of a job starts from the new checkpoint with fresh attempts. If a call has begun since the snapshot, there
-	// is a record that the snapshot lacks, so in a running job we always delete it.
-	if _, attempted := since.Controls.Attempted[r.target.PartitionID]; attempted || since.IsJob() {
-		ops = append(ops, clientv3.OpDelete(s.Keys.Control(r.target.Group, record.ControlAttempts, r.target.PartitionID)))
-	}
+	id := r.target.PartitionID
+	old := since.RecordsOf(id)
 
-	// The planner does not read checkpoints. A control tells it which partitions are finished.
-	finished := s.Keys.Control(r.target.Group, string(Finished), r.target.PartitionID)
-	control, wasFinished := since.Controls.Finished[r.target.PartitionID]
+	// If a call has begun since the snapshot, there is a record that the snapshot lacks, so in a running job we always
+	// delete it.
+	attempts := s.Keys.Control(since.Group, record.ControlAttempts, id)
 	switch {
-	case r.target.State.Finished && (!wasFinished || control.Failed):
-		// A part that had failed counts as done from now on.
+	case r.attempts != nil:
+		ops = append(ops, clientv3.OpPut(attempts, string(record.Encode(r.attempts))))
+	case old.Attempts != nil, since.IsJob():
+		ops = append(ops, clientv3.OpDelete(attempts))
+	}
+
+	finished := s.Keys.Control(since.Group, string(Finished), id)
+	switch {
+	case r.finished != nil && *r.finished == Control{}:
+		// As a member writes it for a part that is done.
 		ops = append(ops, clientv3.OpPut(finished, "{}"))
-	case !r.target.State.Finished && wasFinished:
+	case r.finished != nil:
+		ops = append(ops, clientv3.OpPut(finished, string(record.Encode(r.finished))))
+	case old.Finished != nil:
 		ops = append(ops, clientv3.OpDelete(finished))
 	}
 
 	return ops
+}
+
+// KeysOfRecords returns the keys of a partition's [PartitionRecords].
+func (s *Store) KeysOfRecords(group tenure.Group, partition string) []string {
+	return []string{
+		s.Keys.Key(group, record.KindCheckpoint, partition),
+		s.Keys.Control(group, string(Finished), partition),
+		s.Keys.Control(group, record.ControlAttempts, partition),
+	}
 }
 
 // conflictIn returns an error that describes the change since the snapshot.
