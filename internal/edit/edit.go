@@ -11,6 +11,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -186,6 +187,31 @@ func Retry(since *groups.Snapshot, r Request) (_ tenure.Checkpoint, wasDelayed b
 
 	c.State.Retries = record.EncodeRetries(failed)
 	return c, wasDelayed
+}
+
+// DropsOffset reports whether next replaces a checkpoint by one that lacks an offset which the partition's program may
+// need. A worker that resumes at its offset would start over.
+func DropsOffset(since *groups.Snapshot, next tenure.Checkpoint) bool {
+	hadOffset := since.Checkpoints[next.PartitionID].Position.Offset() != ""
+
+	// The number is -1 for a deletion and for the earliest position, where starting over is the purpose.
+	lacksOffset := next.Position.SequenceNumber() != -1 && next.Position.Offset() == ""
+
+	return hadOffset && lacksOffset && !hasConsumer(since, next.PartitionID)
+}
+
+// hasConsumer reports whether a partition has a record that only package consumer writes. Its streams must accept any
+// sequence number without an offset.
+func hasConsumer(since *groups.Snapshot, partition string) bool {
+	state := since.Checkpoints[partition].State
+	tracksEvents := state.Ahead != "" || state.Retries != "" || state.Blocked
+	namesEvent := since.Failures[partition].SequenceNumber != nil
+	isPausedByOwner := since.Controls.Paused[partition].Failed
+
+	isConsume := func(m groups.MemberRecord) bool { return m.Command == "consume" }
+	runsConsume := slices.ContainsFunc(slices.Collect(maps.Values(since.Members)), isConsume)
+
+	return tracksEvents || namesEvent || isPausedByOwner || runsConsume
 }
 
 // handledAhead decodes a checkpoint's list. That cannot fail, because the record was validated.

@@ -10,6 +10,9 @@ import (
 // This file has the conventions that the checkpoint stores of all Event Hubs clients share: how names are case-folded,
 // and which values are placeholders.
 
+// IsHub reports whether a group belongs to an event hub, which those in the namespace of [tenure.NewGroup] do not.
+func IsHub(g tenure.Group) bool { return g != tenure.NewGroup(g.Stream, g.Name) }
+
 // FoldGroup returns the group with normalized names:
 //
 //   - ASCII letters are in lower case. Event Hubs ignores the case of namespaces, hubs and consumer groups, and the
@@ -19,7 +22,7 @@ import (
 //
 // A group in the namespace "local" is not an event hub's, and is returned as it is.
 func FoldGroup(g tenure.Group) tenure.Group {
-	if g == tenure.NewGroup(g.Stream, g.Name) {
+	if !IsHub(g) {
 		return g
 	}
 
@@ -76,7 +79,7 @@ func CleanPosition(at tenure.Position) tenure.Position {
 // CleanCheckpoint applies [CleanPosition], and removes an empty offset, which .NET writes as a placeholder. Checkpoints
 // in the namespace of [tenure.NewGroup] do not belong to an event hub, and are returned unchanged.
 func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
-	if c.Group != tenure.NewGroup(c.Stream, c.Name) {
+	if IsHub(c.Group) {
 		c.Position = CleanPosition(c.Position)
 		c.EmptyOffset = false
 	}
