@@ -1,11 +1,16 @@
 package consume
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func TestParsePosition(t *testing.T) {
@@ -33,4 +38,29 @@ func TestParsePosition(t *testing.T) {
 		_, err := ParsePosition(text)
 		require.ErrorContains(t, err, text+" is before any event: the number must be 0 or more")
 	}
+}
+
+// A position that a command prints passes through a shell, and is then parsed as --to and as --from.
+func TestFormatPosition_RoundTrips(t *testing.T) {
+	t.Parallel()
+	positions := []tenure.Position{tenure.Earliest(), tenure.At(0), tenure.At(-5), tenure.At(-1).WithOffset("x")}
+	for _, offset := range []string{
+		"9402", "8@6c62272e", "a b", " ", `it's "$HOME" \n *`, "1,offset:2", "sequence:3", "é", "a\n'\\\tb\x1b[2J\x7f1",
+	} {
+		positions = append(positions, tenure.AtOffset(offset), tenure.At(106).WithOffset(offset))
+	}
+
+	for _, at := range positions {
+		printed := screen.Printable(FormatPosition(at))
+		word, err := testkit.Command("bash", "-c", "printf '%s|' "+printed).Output()
+		require.NoError(t, err, printed)
+
+		to, err := ParseTarget(strings.TrimSuffix(string(word), "|"))
+		require.NoError(t, err, printed)
+		require.Equal(t, Target{Position: at}, to, printed)
+	}
+
+	from, err := ParsePosition(FormatPosition(tenure.At(106).WithOffset("9402")))
+	require.NoError(t, err)
+	require.Equal(t, azeventhubs.StartPosition{SequenceNumber: new(int64(106)), Inclusive: true}, from)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
@@ -56,7 +55,7 @@ type Stream interface {
 	// is zero. With a checkpoint there, a member resumes with the first event at or after the time.
 	PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error)
 
-	// Complete fills in the parts of an imported checkpoint's position that the stream can look up.
+	// Complete fills in the parts of a checkpoint's position that the stream can look up.
 	Complete(ctx context.Context, checkpoint tenure.Checkpoint) (tenure.Checkpoint, error)
 
 	// Generation returns the generation of new positions.
@@ -96,35 +95,4 @@ func (f *Flags) Open(r Request) (Stream, error) {
 	}
 
 	return OpenFiles(dir, r)
-}
-
-// ParsePosition parses an inclusive start position: earliest, latest, offset:N, sequence:N or an RFC 3339 time.
-func ParsePosition(text string) (azeventhubs.StartPosition, error) {
-	kind, value, _ := strings.Cut(text, ":")
-	number, err := strconv.ParseInt(value, 10, 64)
-	isNumber := err == nil
-	isNegative := isNumber && number < 0
-
-	// The SDK puts an offset between single quotes, in the filter of its link.
-	isOffset := value != "" && !strings.Contains(value, "'")
-
-	switch {
-	case text == "earliest":
-		return azeventhubs.StartPosition{Earliest: new(true)}, nil
-	case text == "latest":
-		return azeventhubs.StartPosition{Latest: new(true)}, nil
-	case (kind == "offset" || kind == "sequence") && isNegative:
-		return azeventhubs.StartPosition{}, fmt.Errorf("%s is before any event: the number must be 0 or more", text)
-	case kind == "offset" && isOffset:
-		return azeventhubs.StartPosition{Offset: &value, Inclusive: true}, nil
-	case kind == "sequence" && isNumber:
-		return azeventhubs.StartPosition{SequenceNumber: &number, Inclusive: true}, nil
-	}
-
-	if at, err := time.Parse(time.RFC3339, text); err == nil {
-		return azeventhubs.StartPosition{EnqueuedTime: &at, Inclusive: true}, nil
-	}
-
-	return azeventhubs.StartPosition{}, fmt.Errorf(
-		"%q is not earliest, latest, offset:N, sequence:N or a time such as 2026-05-01T12:00:00Z", text)
 }
