@@ -130,7 +130,7 @@ func TestPeek_PrintsSkippedEvent(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(peeked), &event))
 	require.Equal(t, printedEvent{Partition: "0", SequenceNumber: 4, Body: `{"partition":"0","n":4}`}, event)
 
-	require.Equal(t, "1 record removed\n", run("event", "forget", group, "0", "4"))
+	require.Contains(t, run("event", "forget", group, "0", "4"), `{"partition":"0","sequence_number":4,`)
 	require.NotContains(t, run("event", "list", group), errHandler.Error())
 
 	// The member was not disturbed.
@@ -195,6 +195,13 @@ func TestEventSkip_UnblocksRunningConsumer(t *testing.T) {
 			a := s.join("a", p)
 			group := record.FoldGroup(s.group()).String()
 			awaitCheckpoint(t, s, "0", 3)
+
+			// The operator learns from the owner which event fails.
+			require.Eventually(t, func() bool {
+				shown, _ := s.command("partition", "show", group, "0") // After an error, we try again.
+				return strings.Contains(shown, "event 4")
+			}, awaitTimeout, 100*time.Millisecond)
+
 			_, err := s.command("event", "skip", group, "0", "3")
 			require.Error(t, err, "it is handled")
 			_, err = s.command("event", "skip", group, "0", "4")

@@ -165,7 +165,7 @@ func TestForce_RequiredToStealLinks(t *testing.T) {
 
 		"consume --group GROUP --prefix /other":                                         {4, "add --exclusive"},
 		"checkpoint reset GROUP 0 --to sequence:3" + source:                             {4, "add --force"},
-		"checkpoint reset GROUP 0 --force --dry-run --to sequence:3" + source:           {0, "sequence:3 offset:unknown"},
+		"checkpoint reset GROUP 0 --force --dry-run --to sequence:3" + source:           {0, "sequence:3 (unresolved)"},
 		"checkpoint reset GROUP 0 --force --dry-run --to 2001-01-01T00:00:00Z" + source: {0, unknown},
 		"checkpoint import GROUP - --force --dry-run" + source:                          {0, unknown},
 	} {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 )
@@ -23,4 +24,19 @@ func (a *app) checkpointListCommand() *cobra.Command {
 		checkpoints := inspect.Checkpoints(v.snapshot)
 		return v.print(checkpoints, func(page *inspect.Page) { page.Table(inspect.CheckpointTable(checkpoints, v.now)) })
 	})
+}
+
+// rejectEmpty rejects empty arguments, and flags that are set to an empty value. They probably come from an unset
+// variable, and must not mean the default.
+func rejectEmpty(command *cobra.Command, args []string) error {
+	var p problems
+	for i, arg := range args {
+		p.wantf(arg != "", "argument %d must not be empty", i+1)
+	}
+
+	command.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		p.wantf(!flag.Changed || flag.Value.String() != "", "--%s must not be empty", flag.Name)
+	})
+
+	return p.err()
 }

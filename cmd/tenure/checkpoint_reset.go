@@ -5,26 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"sync"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 const resetHelp = `Set the checkpoints of partitions, to replay events or to skip them. Handling continues after the
@@ -36,8 +30,11 @@ position in --to:
                 2026-05-01T12:00:00Z (needs --source eventhubs)
   sequence:N    continue after the event with this sequence number (for event hubs, needs --source)
   offset:TEXT   continue after the event with this offset
+  sequence:N,offset:TEXT
+                continue after the event that has both
 
-docs/positions.md describes the positions of each kind of stream.
+A worker that resumes at its offset would start over without one. So if a checkpoint has an offset,
+sequence:N alone needs --source or --no-offset. docs/positions.md describes each kind of stream.
 
 A number or an offset refers to the generation of the stream that the checkpoint has. If the stream
 has another one by now, as after a move to a mirrored topic, the consumer pauses the partition. The
@@ -46,462 +43,259 @@ reason has the value for --generation that confirms the position.
 Exactly-once handlers skip the events that they have already applied to Postgres. With --reapply,
 they apply all events after the position, even for a second time. They need no reset after a restore
 of the database. See docs/exactly-once.md.
-
 ` + rewriteHelp
 
+// resetFlags are the flags of "tenure checkpoint reset".
+type resetFlags struct {
+	rewriteFlags
+
+	source         consume.Flags
+	all, reapply   bool
+	to, generation string
+}
+
+const allUsage = "change all partitions of the group"
+
 func (a *app) checkpointResetCommand() *cobra.Command {
-	var f rewriteFlags
+	var f resetFlags
 	command := &cobra.Command{
 		Use: "reset GROUP [PARTITION...] --to POSITION", Short: "Set checkpoints, to replay or skip events", Long: resetHelp,
 		Example: "  tenure checkpoint reset orders/billing 7 --to sequence:812 --dry-run\n" +
-			"  tenure checkpoint reset orders/billing --all --to earliest --force\n" +
+			"  tenure checkpoint reset orders/billing --all --to earliest --force > undo.jsonl\n" +
 			"  tenure checkpoint reset ns.servicebus.windows.net/orders/billing --all --force \\\n" +
 			"    --source eventhubs --to 2026-05-01T12:00:00Z",
+		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
-			to, err := f.position()
-			if err != nil {
+			to, err := f.target()
+			if err := cmp.Or(err, checkSelection(f.all, args)); err != nil {
 				return err
 			}
 
-			return a.rewritePartitions(command.Context(), &f, args, to)
+			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.reset(f, args[1:], to) })
 		},
 	}
 
-	f.define(command.Flags())
-	f.defineAll(command.Flags())
-	command.Flags().StringVar(&f.to, "to", "",
+	flags := command.Flags()
+	f.define(flags)
+	f.defineNoOffset(flags)
+	flags.BoolVar(&f.all, "all", false, allUsage)
+	flags.StringVar(&f.to, "to", "",
 		"`position` after which to continue: earliest, latest, a time (RFC 3339), sequence:N or offset:TEXT")
-	command.Flags().BoolVar(&f.reapply, "reapply", false,
+	flags.BoolVar(&f.reapply, "reapply", false,
 		"make exactly-once handlers apply all events after the position, even those that they have applied")
-	command.Flags().StringVar(&f.generation, "generation", "",
+	flags.StringVar(&f.generation, "generation", "",
 		"the stream's `generation` that the position belongs to (default: that of the checkpoint)")
-	f.source.Define(command.Flags(), "", "the stream to read positions from")
+	f.source.Define(flags, "", "the stream to read positions from")
 	return command
 }
 
-const deleteHelp = `Delete the checkpoints of partitions. Their next owners treat the partitions as new. For example,
-"tenure consume" starts at --from.
-` + rewriteHelp
-
-func (a *app) checkpointDeleteCommand() *cobra.Command {
-	f := rewriteFlags{deletes: true}
-	command := &cobra.Command{
-		Use: "delete GROUP [PARTITION...]", Short: "Delete checkpoints", Long: deleteHelp,
-		Example: "  tenure checkpoint delete orders/billing 7",
-		RunE: func(command *cobra.Command, args []string) error {
-			return a.rewritePartitions(command.Context(), &f, args, azeventhubs.StartPosition{})
-		},
-	}
-
-	f.define(command.Flags())
-	f.defineAll(command.Flags())
-	return command
-}
-
-// position parses --to.
-func (f *rewriteFlags) position() (azeventhubs.StartPosition, error) {
-	// In other streams, an offset can be any text.
-	if offset, ok := strings.CutPrefix(f.to, "offset:"); ok {
-		return azeventhubs.StartPosition{Offset: &offset}, nil
-	}
-
+// target parses --to.
+func (f *resetFlags) target() (consume.Target, error) {
+	see := advice.Run("For the kinds of positions:", "tenure checkpoint reset", "--help")
 	if f.to == "" {
-		return azeventhubs.StartPosition{}, problem.Misuse("--to is missing; specify the new position of the checkpoints",
-			"See: tenure checkpoint reset --help")
+		return consume.Target{}, problem.MisuseWith("--to is missing; specify the new position of the checkpoints", see)
 	}
 
-	to, err := consume.ParsePosition(f.to)
+	to, err := consume.ParseTarget(f.to)
 	if err != nil {
-		err = &problem.Error{Kind: problem.Usage, What: "invalid --to", Err: err, Do: advice.Text("See: tenure checkpoint reset --help")}
+		return to, &problem.Error{Kind: problem.Usage, What: "invalid --to", Err: err, Do: see}
 	}
 
-	return to, err
+	return to, nil
 }
 
-// checkpointsFor returns the new checkpoint of each partition. It resolves latest and timestamps through stream, which
-// is nil without --source.
-func (f *rewriteFlags) checkpointsFor(
-	ctx context.Context, stream consume.Stream, group tenure.Group, ids []string, to azeventhubs.StartPosition,
-) ([]tenure.Checkpoint, error) {
-	wanted := make([]tenure.Checkpoint, len(ids))
-	set := func(i int, at tenure.Position) {
-		wanted[i] = tenure.Checkpoint{Group: group, PartitionID: ids[i], OwnerID: operator(), Position: at}
+// checkSelection returns an error unless the arguments after GROUP, or else --all, select the partitions.
+func checkSelection(all bool, args []string) error {
+	if all == (len(args) > 1) {
+		return problem.MisuseWith("specify either partitions or --all",
+			advice.Run("To list the partitions:", "tenure partition list", args[0]))
 	}
 
-	if to.SequenceNumber != nil && stream == nil && monitor.IsHub(group) {
-		return nil, problem.Misuse("--to "+f.to+" needs --source eventhubs, to read the offsets of the events",
-			"Event Hubs clients in Python and JavaScript start at offsets, and ignore sequence numbers.")
+	return nil
+}
+
+// reset sets the checkpoints of partitions, or with --all of the stream's, to one position.
+func (s *groupScope) reset(f resetFlags, ids []string, to consume.Target) error {
+	snapshot := s.mirror.Snapshot()
+	if err := control.Check(snapshot, "partition", ids...); err != nil {
+		return err
 	}
 
-	needsStream := to.EnqueuedTime != nil || to.Latest != nil
-	if !needsStream {
-		for i := range ids {
-			set(i, f.fixedPosition(group, to))
-		}
-
-		return wanted, nil
+	if f.all {
+		ids = streamPartitions(snapshot)
+		s.noteOmitted(snapshot, ids)
 	}
 
-	// The zero time selects the last event.
-	var before time.Time
-	if to.EnqueuedTime != nil {
-		before = *to.EnqueuedTime
+	if record.IsHub(s.group) && to.Position == tenure.Earliest() {
+		to.Position = record.BeforeFirst()
 	}
 
-	if stream == nil {
-		return nil, problem.Misuse("--to "+f.to+" needs --source, to read positions from the stream",
-			"The command can read only event hubs and files. For other streams, use --to sequence:N or earliest.")
+	if err := f.checkSource(s.group, to); err != nil {
+		return err
 	}
 
-	return wanted, eachPartition(ctx, ids, func(ctx context.Context, i int, id string) error {
-		found, err := stream.PositionBefore(ctx, id, before)
-		if err != nil {
-			found = tenure.Position{}
-		}
-
-		set(i, found)
-		return f.tolerate(id, err)
+	targets := lists.Map(ids, func(id string) (t target) {
+		t.Checkpoint = tenure.Checkpoint{Group: s.group, PartitionID: id, Position: to.Position}
+		return t
 	})
-}
 
-// fixedPosition returns the position for a --to that is the same in all partitions. The zero position deletes a
-// checkpoint.
-func (f *rewriteFlags) fixedPosition(group tenure.Group, to azeventhubs.StartPosition) tenure.Position {
-	switch {
-	case f.deletes:
-		return tenure.Position{}
-	case to.SequenceNumber != nil:
-		return tenure.At(*to.SequenceNumber)
-	case to.Offset != nil:
-		return tenure.AtOffset(*to.Offset)
-	case monitor.IsHub(group):
-		return tenure.Earliest().WithOffset("-1") // as the SDKs write it
-	default:
-		return tenure.Earliest()
-	}
-}
-
-// completeFrom fills in the missing parts of each position from stream, which is nil without --source. It warns about
-// Event Hubs checkpoints that still lack an offset.
-func (a *app) completeFrom(
-	ctx context.Context, f *rewriteFlags, stream consume.Stream, wanted []tenure.Checkpoint,
-) error {
-	if stream != nil {
-		ids := lists.Map(wanted, func(c tenure.Checkpoint) string { return c.PartitionID })
-		err := eachPartition(ctx, ids, func(ctx context.Context, i int, id string) (err error) {
-			if !f.isUnread(id) {
-				wanted[i], err = stream.Complete(ctx, wanted[i])
-			}
-
-			return f.tolerate(id, err)
+	err := s.resolve(f.rewriteFlags, &f.source, targets,
+		func(ctx context.Context, stream consume.Stream, c tenure.Checkpoint) (tenure.Checkpoint, error) {
+			return locate(ctx, stream, c, to.Time)
 		})
+	if err != nil {
+		return err
+	}
+
+	// The group may have changed while the stream was being read, so compare against a fresh snapshot.
+	since := s.mirror.Snapshot()
+	for i, t := range targets {
+		c, err := f.checkpointFor(since, t)
 		if err != nil {
 			return err
 		}
+
+		targets[i].PartitionRecords = since.RecordsAfter(c)
 	}
 
-	without := lists.Filter(wanted, func(c tenure.Checkpoint) bool {
-		lacksOffset := c.Position.HasSequenceNumber() && c.Position.Offset() == ""
-		return monitor.IsHub(c.Group) && lacksOffset && !f.isUnread(c.PartitionID)
-	})
+	return s.rewrite(rewrite{rewriteFlags: f.rewriteFlags, since: since, targets: targets, supplyOffset: f.supplyOffset})
+}
 
-	if len(without) == 0 {
+// checkSource returns an error if a position needs --source, and that is missing.
+func (f *resetFlags) checkSource(group tenure.Group, to consume.Target) error {
+	switch {
+	case f.source.Given():
 		return nil
+	case to.Position.IsZero():
+		return problem.Misuse("--to "+f.to+" needs --source, to read positions from the stream",
+			"The command can read only event hubs and files. For other streams, use --to sequence:N or earliest.")
+	case record.IsHub(group) && to.Position.Offset() == "" && !f.noOffset:
+		return problem.Misuse("--to "+f.to+" needs --source eventhubs, to read the offsets of the events",
+			"Event Hubs clients in Python and JavaScript start at offsets, and ignore sequence numbers. If the group has "+
+				"none of them, --no-offset works too.")
 	}
 
+	return nil
+}
+
+// locate completes a reset's position from the stream. If it is zero, locate finds the last event before a time, or the
+// last of all if the time is zero too.
+func locate(
+	ctx context.Context, stream consume.Stream, c tenure.Checkpoint, before time.Time,
+) (tenure.Checkpoint, error) {
+	// Neither the earliest position nor an offset can be compared with the end.
+	if !c.Position.IsZero() && c.Position.SequenceNumber() < 0 {
+		return stream.Complete(ctx, c)
+	}
+
+	last, err := stream.PositionBefore(ctx, c.PartitionID, before)
+	switch {
+	case err != nil:
+		return c, err
+	case c.Position.IsZero():
+		c.Position = last
+	case c.Position.SequenceNumber() > last.SequenceNumber():
+		return c, problem.Misuse(
+			fmt.Sprintf("--to is beyond the end of the stream, which is at %s", consume.FormatPosition(last)),
+			"Nothing was changed. To skip all events up to now, use --to latest.")
+	}
+
+	return stream.Complete(ctx, c)
+}
+
+// checkpointFor returns the whole checkpoint for the position of a target.
+func (f *resetFlags) checkpointFor(since *groups.Snapshot, t target) (tenure.Checkpoint, error) {
+	id := t.Checkpoint.PartitionID
+	to := t.Checkpoint.Position.WithGeneration(cmp.Or(f.generation, t.Checkpoint.Position.Generation()))
+
+	c, err := edit.Reset(since, edit.NewRequest(id, operator()), to, f.reapply && !t.unresolved)
+	switch {
+	case errors.Is(err, edit.ErrNeedsReapply):
+		return c, problem.Misuse("partition "+id+" has an exactly-once record without a generation, whose "+
+			"numbers may mean other events in generation "+to.Generation(),
+			"For a move to a mirror, add --reapply. If the stream has only gained a generation, omit --generation.")
+	case err != nil:
+		return c, problem.Misuse("--reapply needs a position with a sequence number, but --to is "+f.to,
+			"Use --to sequence:N or --to earliest.")
+	}
+
+	return c, nil
+}
+
+// supplyOffset advises to repeat a reset for one partition, with an offset.
+func (f *resetFlags) supplyOffset(next tenure.Checkpoint) advice.Advice {
+	arguments := f.resetWithOffset(next)
+	if f.generation != "" {
+		arguments = append(arguments, "--generation", f.generation)
+	}
+
+	if f.reapply {
+		arguments = append(arguments, "--reapply")
+	}
+
+	// An event hub's group gets here only if its --source has not found the offset.
+	return advice.Run(noOffsetHint+"If Tenure reads the files, add --source files:DIR. Otherwise give the event's "+
+		"offset, alone as --to offset:OFFSET, or with its number:", "tenure checkpoint reset", arguments...)
+}
+
+// resetWithOffset returns the arguments of a reset to a checkpoint's event, whose offset the operator must look up.
+func (f *rewriteFlags) resetWithOffset(c tenure.Checkpoint) []string {
+	to := fmt.Sprintf("sequence:%d,offset:OFFSET", c.Position.SequenceNumber())
+	arguments := []string{c.Group.String(), c.PartitionID, "--to", to}
+	if f.force {
+		arguments = append(arguments, "--force")
+	}
+
+	return arguments
+}
+
+// resolve completes the positions of targets with a function that reads the stream, if there is a --source. It warns
+// about Event Hubs checkpoints that still lack an offset.
+func (s *groupScope) resolve(
+	f rewriteFlags, source *consume.Flags, targets []target,
+	complete func(context.Context, consume.Stream, tenure.Checkpoint) (tenure.Checkpoint, error),
+) error {
+	// These are the owners whose readers the command may disconnect to find a position.
+	var owners map[string]tenure.Ownership
+	if f.force && !f.dryRun {
+		owners = ownedByMembers(s.mirror.Snapshot())
+	}
+
+	stream, err := s.openStream(s.ctx, source, s.group, owners)
 	remedy := "--source eventhubs"
 	if stream != nil {
+		defer closeStream(stream)
+
 		remedy = "set them to the position of an event that the event hub still retains"
+		err = eachPartition(s.ctx, idsOf(targets), func(ctx context.Context, i int, _ string) (err error) {
+			t := &targets[i]
+			t.Checkpoint, err = complete(ctx, stream, t.Checkpoint)
+
+			// A dry run disconnects no reader, so it goes on without the position.
+			if t.unresolved = f.dryRun && errors.Is(err, consume.ErrLinkOwned); t.unresolved {
+				return nil
+			}
+
+			return err
+		})
 	}
 
-	a.log.Warn("checkpoints have no offset, clients in Python and JavaScript cannot claim their partitions",
-		zap.Int("partitions", len(without)), zap.String("first", without[0].PartitionID), zap.String("remedy", remedy))
-	return nil
-}
+	if err != nil {
+		return err
+	}
 
-const rewriteHelp = `
-The command refuses to change owned partitions, because the owner would overwrite the checkpoint
-with its own position. Pause them first (tenure partition pause), or add --force to delete the
-ownership and change the checkpoint in one transaction. The owner notices immediately and stops its
-handler, and the next owner starts at the new checkpoint. If that is another member, the old and new
-handlers may overlap briefly. --force does not work for Event Hubs SDK processors, which would
-continue from their own position. Stop them instead.
+	without := idsOf(lists.Filter(targets, func(t target) bool {
+		return t.Checkpoint.Position.HasSequenceNumber() && t.Checkpoint.Position.Offset() == "" && !t.unresolved
+	}))
 
---dry-run shows the changes without making them. It never disconnects a reader, even with --force.
-If that prevents it from resolving a position, it says so. The command writes in batches, and fails
-if the group changes concurrently. In that case, run it again.`
-
-// rewriteFlags are the flags of commands that change checkpoints.
-type rewriteFlags struct {
-	source consume.Flags
-
-	all, force, dryRun, anyGroup bool
-
-	deletes    bool // delete the checkpoints
-	reapply    bool
-	to         string
-	generation string
-
-	unread sync.Map // the partitions whose events a dry run could not read
-}
-
-func (f *rewriteFlags) define(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.force, "force", false, "also change owned partitions, taking them from their owners")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "show the changes without making them")
-}
-
-func (f *rewriteFlags) defineAll(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.all, "all", false, "change all partitions of the group")
-}
-
-// interruptible returns the ownerships whose readers the command may disconnect to find a position.
-func (f *rewriteFlags) interruptible(s *groups.Snapshot) map[string]tenure.Ownership {
-	if f.force && !f.dryRun {
-		return ownedByMembers(s)
+	if record.IsHub(s.group) && len(without) > 0 {
+		s.log.Warn("checkpoints have no offset, clients in Python and JavaScript cannot claim their partitions",
+			zap.Int("partitions", len(without)), zap.String("first", without[0]), zap.String("remedy", remedy))
 	}
 
 	return nil
 }
 
-// tolerate filters the error of a stream request for a partition. If a dry run failed only because another reader owns
-// the link, it records the partition as unread and returns nil.
-func (f *rewriteFlags) tolerate(partition string, err error) error {
-	if f.dryRun && errors.Is(err, consume.ErrLinkOwned) {
-		f.unread.Store(partition, true)
-		return nil
-	}
-
-	return err
-}
-
-func (f *rewriteFlags) isUnread(partition string) bool {
-	_, unread := f.unread.Load(partition)
-	return unread
-}
-
-// rewritePartitions sets the checkpoints of the selected partitions to one position, or deletes them.
-func (a *app) rewritePartitions(
-	ctx context.Context, f *rewriteFlags, args []string, to azeventhubs.StartPosition,
-) error {
-	if f.all == (len(args) > 1) {
-		return problem.Misuse("specify either partitions or --all",
-			"To list the partitions: tenure partition list "+advice.Quoted(args[0]))
-	}
-
-	return a.withGroup(ctx, args[0], func(s *groupScope) error {
-		snapshot := s.mirror.Snapshot()
-		ids := args[1:]
-		switch {
-		case f.all && f.deletes:
-			ids = inspect.PartitionNames(snapshot)
-		case f.all:
-			ids = streamPartitions(snapshot)
-			s.noteOmitted(snapshot, ids)
-		default:
-			if err := control.Check(snapshot, "partition", ids...); err != nil {
-				return err
-			}
-		}
-
-		stream, err := a.openStream(ctx, &f.source, snapshot.Group, f.interruptible(snapshot))
-		if err != nil {
-			return err
-		}
-
-		if stream != nil {
-			defer closeStream(stream)
-		}
-
-		wanted, err := f.checkpointsFor(ctx, stream, snapshot.Group, ids, to)
-		if err == nil {
-			err = a.completeFrom(ctx, f, stream, wanted)
-		}
-
-		if err != nil {
-			return err
-		}
-
-		// The group may have changed while the stream was being read, so compare against a fresh snapshot.
-		since := s.mirror.Snapshot()
-		if err := f.completeResets(since, wanted); err != nil {
-			return err
-		}
-
-		return s.rewrite(f, since, wanted)
-	})
-}
-
-// completeResets replaces the positions of a reset with whole checkpoints.
-func (f *rewriteFlags) completeResets(since *groups.Snapshot, wanted []tenure.Checkpoint) (err error) {
-	if f.deletes {
-		return nil
-	}
-
-	for i, c := range wanted {
-		to := c.Position.WithGeneration(cmp.Or(f.generation, c.Position.Generation()))
-		reapply := f.reapply && !f.isUnread(c.PartitionID)
-
-		wanted[i], err = edit.Reset(since, edit.NewRequest(c.PartitionID, operator()), to, reapply)
-		switch {
-		case errors.Is(err, edit.ErrNeedsReapply):
-			return problem.Misuse("partition "+c.PartitionID+" has an exactly-once record without a generation, whose "+
-				"numbers may mean other events in generation "+to.Generation(),
-				"For a move to a mirror, add --reapply. If the stream has only gained a generation, omit --generation.")
-		case err != nil:
-			return problem.Misuse("--reapply needs a position with a sequence number, but --to is "+f.to,
-				"Use --to sequence:N or --to earliest.")
-		}
-	}
-
-	return nil
-}
-
-// rewrite makes the checkpoints in etcd equal to wanted. With --dry-run it only shows the changes.
-func (s *groupScope) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
-	if f.dryRun {
-		return s.showRewrites(f, since, wanted)
-	}
-
-	changes := lists.Filter(wanted, func(c tenure.Checkpoint) bool { return !isDone(c, since) })
-	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
-	defer cancel()
-
-	done := "set"
-	unchanged := "unchanged"
-	if f.deletes {
-		done = "deleted"
-		unchanged = "did not exist"
-	}
-
-	options := &groups.RewriteOptions{TakeAway: f.force, Progress: func(n int) {
-		if len(changes) > n {
-			s.notef("%d of %d checkpoints %s", n, len(changes), done)
-		}
-	}}
-
-	if err := s.store.RewriteCheckpoints(bounded, since, changes, options); err != nil {
-		return explainRewrite(err, f.force)
-	}
-
-	for _, c := range changes[:min(len(changes), maxShown)] {
-		// The operator may want to undo the change.
-		if was, existed := since.Checkpoints[c.PartitionID]; existed {
-			if err := s.sayf("partition %s was at %s", c.PartitionID, formatPosition(was)); err != nil {
-				return err
-			}
-		}
-	}
-
-	return s.sayf("%s %s, %d %s", screen.Count(len(changes), "checkpoint", "checkpoints"), done,
-		len(wanted)-len(changes), unchanged)
-}
-
-// maxShown is the maximum number of previous positions that a command prints.
-const maxShown = 20
-
-func explainRewrite(err error, force bool) error {
-	switch {
-	case errors.Is(err, groups.ErrOwned) && force:
-		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("The owners are Event Hubs SDK " +
-			"processors, which would continue from their own positions. Stop them first.")}
-	case errors.Is(err, groups.ErrOwned):
-		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("Pause them first: tenure partition pause GROUP " +
-			"PARTITION... Or take them from their owners with --force. Neither works for Event Hubs SDK clients, which " +
-			"must be stopped.")}
-	case errors.Is(err, tenure.ErrCheckpointConflict):
-		return &problem.Error{What: "the group changed while the command was running", Err: err,
-			Do: advice.Text("Review the checkpoints and run the command again. It only changes those that still differ.")}
-	}
-
-	return err
-}
-
-// isDone reports whether writing the wanted checkpoint would be a no-op.
-func isDone(wanted tenure.Checkpoint, s *groups.Snapshot) bool {
-	// Even if the checkpoints are equal, an owner may be further on, and would later store its own position.
-	if s.Ownerships[wanted.PartitionID].OwnerID != "" {
-		return false
-	}
-
-	if inspect.IsCorrupt(s, wanted.PartitionID) {
-		return false
-	}
-
-	stored := s.Checkpoints[wanted.PartitionID]
-	generation := wanted.Position.Generation()
-	sameGeneration := generation == "" || generation == stored.Position.Generation()
-
-	// A rewrite keeps the arrival rate.
-	wanted.State.Arrivals = stored.State.Arrivals
-
-	return inspect.SamePosition(wanted, stored) && sameGeneration && wanted.State == stored.State
-}
-
-// showRewrites prints the changes for --dry-run.
-func (s *groupScope) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
-	t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW", "OWNER", "ACTION"}}
-	var unread []string
-	for _, c := range wanted {
-		owner := since.Ownerships[c.PartitionID].OwnerID
-		action := "set"
-		if f.deletes {
-			action = "delete"
-		}
-
-		_, isMember := since.Members[owner]
-		switch {
-		case isDone(c, since) && !f.isUnread(c.PartitionID):
-			action = "none"
-		case owner != "" && !f.force:
-			action = "refuse: it has an owner"
-		case owner != "" && !isMember:
-			action = "refuse: its owner is not a member"
-		case owner != "":
-			action += ", and take it from its owner"
-		}
-
-		now := formatPosition(since.Checkpoints[c.PartitionID])
-		next := formatPosition(c)
-		if f.isUnread(c.PartitionID) {
-			unread = append(unread, c.PartitionID)
-			next = "unknown"
-			if c.Position.HasSequenceNumber() {
-				next = formatPosition(c) + " offset:unknown"
-			}
-		}
-
-		t.Add(c.PartitionID, now, next, cmp.Or(owner, "unowned"), action)
-	}
-
-	return s.show(&outputFlags{}, nil, func(page *inspect.Page) {
-		page.Table(t)
-		if len(unread) > 0 {
-			page.Linef("")
-			page.Linef("Unknown positions (%s): reading them needs a link that has an owner, in consumer group %s.",
-				inspect.Some(unread, 8), azeventhubs.DefaultConsumerGroup)
-			page.Linef("A dry run takes no link. A real run with --force disconnects this group's members if necessary.")
-		}
-	})
-}
-
-// formatPosition formats a checkpoint's position in the syntax of --to.
-func formatPosition(c tenure.Checkpoint) string {
-	if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == -1 {
-		return "earliest"
-	}
-
-	var words []string
-	if c.Position.HasSequenceNumber() {
-		words = append(words, fmt.Sprintf("sequence:%d", c.Position.SequenceNumber()))
-	}
-
-	if c.Position.Offset() != "" {
-		words = append(words, "offset:"+c.Position.Offset())
-	}
-
-	if len(words) == 0 {
-		return "-"
-	}
-
-	return strings.Join(words, " ")
+func idsOf(targets []target) []string {
+	return lists.Map(targets, func(t target) string { return t.Checkpoint.PartitionID })
 }

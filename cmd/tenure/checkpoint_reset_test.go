@@ -16,10 +16,11 @@ func TestCheckpointReset_RequiresUnownedPartitions(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	r := s.command("checkpoint", "reset", "orders/billing", "--all", "--to", "sequence:7", "--dry-run")
-	r.require(t, exitOK)
+	r.require(t, exitFailure, "partition is owned")
 	testkit.RequireGolden(t, "checkpoint-reset-dry-run.txt", r.stdout)
-	r = s.command("checkpoint", "reset", "orders/billing", "--all", "--to", "sequence:7", "--force", "--dry-run")
-	r.require(t, exitOK)
+	r = s.command("checkpoint", "reset", "orders/billing", "--all", "--to", "sequence:7", "--force", "--no-offset",
+		"--dry-run")
+	r.require(t, exitFailure, "partition is owned")
 	testkit.RequireGolden(t, "checkpoint-reset-take-away-dry-run.txt", r.stdout)
 	list := func() string { return s.command("checkpoint", "list", "orders/billing").stdout }
 	before := list()
@@ -30,22 +31,25 @@ func TestCheckpointReset_RequiresUnownedPartitions(t *testing.T) {
 
 	r = s.command("checkpoint", "reset", "orders/billing", "3", "--to", "offset:abc")
 	r.require(t, exitOK)
-	require.Equal(t, "1 checkpoint set, 0 unchanged\n", r.stdout)
+	require.Contains(t, r.stderr, "1 checkpoint set, 0 deleted, 0 unchanged\n")
+	require.JSONEq(t, `{"group":"local/orders/billing","partition":"3","absent":true}`, r.stdout)
 	r = s.command("checkpoint", "reset", "orders/billing", "3", "0", "--to", "offset:abc", "--force")
 	r.require(t, exitOK)
-	require.Equal(t, "partition 0 was at sequence:41 offset:8589934592\n1 checkpoint set, 1 unchanged\n", r.stdout)
+	require.Contains(t, r.stderr, "1 checkpoint set, 0 deleted, 1 unchanged\n")
+	require.Contains(t, r.stdout, `"partition":"0","sequence_number":41,"offset":"8589934592"`)
 	require.Regexp(t, `(?m)^0 +- +abc `, list())
 	shown := s.command("partition", "list", "orders/billing").stdout
 	require.Regexp(t, `(?m)^0 +- +- +- +\d+s`, shown, "it has no owner")
 
 	r = s.command("checkpoint", "delete", "orders/billing", "3", "11")
 	r.require(t, exitOK)
-	require.Equal(t, "partition 3 was at offset:abc\n1 checkpoint deleted, 1 did not exist\n", r.stdout)
+	require.Contains(t, r.stderr, "0 checkpoints set, 1 deleted, 1 unchanged\n")
+	require.Contains(t, r.stdout, `"partition":"3","offset":"abc"`)
 	require.NotContains(t, list(), "\n3 ")
 	s.put("/tenure/v1/local/orders/billing/checkpoint/4", "{")
 	r = s.command("checkpoint", "delete", "orders/billing", "4")
 	r.require(t, exitOK)
-	require.Equal(t, "1 checkpoint deleted, 0 did not exist\n", r.stdout, "a corrupt checkpoint can be deleted")
+	require.Contains(t, r.stderr, "1 deleted, 0 unchanged\n", "a corrupt checkpoint can be deleted")
 
 	for args, words := range map[string][]string{
 		"checkpoint reset orders/billing 3":                     {"--to is missing"},

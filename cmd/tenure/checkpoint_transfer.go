@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -48,11 +51,12 @@ func (a *app) openBlobs(address string) (*transfer.Container, error) {
 }
 
 const exportHelp = `Write the checkpoints of a group to a file or to standard output, one JSON object per line. "tenure
-checkpoint import" reads this format. All checkpoints are read at the same etcd revision.
+checkpoint import" reads this format. All checkpoints are read at the same etcd revision. A partition
+without a checkpoint gets a line with "absent":true. A job's lines include results and errors.
 
 If FILE is the URL of an Azure Blob storage container, the command writes the checkpoints to it, and
 Event Hubs clients that use the container resume from them. Stop the fleet first. See
-docs/migration.md for the steps.
+docs/migration.md for the steps. The command first prints the checkpoints that it replaces there.
 
 A client that looks for its checkpoints under another spelling finds none, and by default skips to
 the latest event. A container therefore needs --names:
@@ -75,6 +79,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 		Example: "  tenure checkpoint export orders/billing billing.jsonl\n" +
 			"  tenure checkpoint export 'ns.servicebus.windows.net/orders/$Default' \\\n" +
 			"    https://account.blob.core.windows.net/checkpoints --names exact --dry-run",
+		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
 			file := append(args, "-")[1]
 			if isContainer(file) {
@@ -95,7 +100,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 				case isContainer(file):
 					return s.exportToBlobs(file, snapshot, names, dryRun)
 				case file == "-":
-					return transfer.WriteLines(s.stdout, snapshot)
+					return s.printRecords(snapshot, inspect.PartitionNames(snapshot))
 				}
 
 				return s.exportToFile(file, snapshot)
@@ -155,7 +160,8 @@ func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error 
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}
 
-	err = errors.Join(transfer.WriteLines(file, snapshot), file.Sync(), file.Close())
+	all := lists.Map(inspect.PartitionNames(snapshot), snapshot.RecordsOf)
+	err = errors.Join(transfer.WriteLines(file, all), file.Sync(), file.Close())
 	if err == nil && former != nil {
 		kept := unusedName(name)
 		s.notef("the earlier %s is now %s", name, kept)
@@ -201,7 +207,9 @@ func checkReadable(s *groups.Snapshot) error {
 
 	return &problem.Error{
 		What: "some checkpoints cannot be read; nothing was written", Err: errors.Join(bad...),
-		Do: advice.Text("Set them with tenure checkpoint reset, or delete them with tenure checkpoint delete.")}
+		Do: advice.Run("Set or delete each of them, for example:", "tenure checkpoint reset", s.Group.String(),
+			"PARTITION", "--to", "POSITION"),
+	}
 }
 
 // exportToBlobs writes the checkpoints to a container.
@@ -222,8 +230,9 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 	if err != nil {
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number in each checkpoint; nothing was written", Err: err,
-			Do: advice.Text("Set them with tenure checkpoint reset --source eventhubs, or remove them with tenure checkpoint delete. " +
-				"Workers of tenure run must report both sequence_number and offset.")}
+			Do: advice.Run("Workers must report both sequence_number and offset. Delete these checkpoints, or set each:",
+				"tenure checkpoint reset", s.group.String(), "PARTITION", "--to", "POSITION", "--source", "eventhubs"),
+		}
 	}
 
 	if len(withoutOffset) > 0 {
@@ -235,19 +244,16 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 	bounded, cancel := context.WithTimeout(s.ctx, blobLimit)
 	defer cancel()
 
-	if err := container.CheckSpelling(bounded, spelling); err != nil {
+	found, err := container.ReadForExport(bounded, spelling)
+	if err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
 
 	if dryRun {
-		found, err := container.Read(bounded, spelling)
-		if err != nil {
-			return fmt.Errorf("read the checkpoints in the container: %w", err)
-		}
-
 		t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW"}}
 		for _, c := range wanted {
-			t.Add(c.PartitionID, formatPosition(found.Checkpoints[c.PartitionID]), formatPosition(c))
+			now := found.Checkpoints[c.PartitionID]
+			t.Add(c.PartitionID, consume.FormatPosition(now.Position), consume.FormatPosition(c.Position))
 		}
 
 		return s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) })
@@ -257,12 +263,34 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 		s.log.Warn("partitions still have owners, whose next checkpoints are not exported", zap.Int("partitions", len(owned)))
 	}
 
+	if err := s.printReplacedBlobs(found, wanted); err != nil {
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+
 	if err := container.Write(bounded, spelling, wanted); err != nil {
 		return fmt.Errorf("not all checkpoints were written, run the command again: %w", err)
 	}
 
-	return s.sayf("%s written under %v, from revision %d",
+	s.notef("%s written under %v, from revision %d",
 		screen.Count(len(wanted), "checkpoint", "checkpoints"), spelling, snapshot.Revision)
+	return nil
+}
+
+// printReplacedBlobs prints what a container has in place of the wanted checkpoints, in the format of an export.
+func (s *groupScope) printReplacedBlobs(found *transfer.Contents, wanted []tenure.Checkpoint) error {
+	var replaced []groups.PartitionRecords
+	for _, c := range wanted {
+		if metadata, isInvalid := found.Invalid[c.PartitionID]; isInvalid {
+			s.notef("the blob of partition %s is invalid, its metadata were %q", c.PartitionID, metadata)
+			continue
+		}
+
+		replaced = append(replaced, groups.PartitionRecords{Checkpoint: tenure.Checkpoint{
+			Group: s.group, PartitionID: c.PartitionID, Position: found.Checkpoints[c.PartitionID].Position,
+		}})
+	}
+
+	return transfer.WriteLines(s.stdout, replaced)
 }
 
 // sorted returns checkpoints in partition order.
@@ -270,10 +298,14 @@ func sorted(checkpoints map[string]tenure.Checkpoint) []tenure.Checkpoint {
 	return lists.Map(inspect.Sorted(checkpoints), func(id string) tenure.Checkpoint { return checkpoints[id] })
 }
 
-const importHelp = `Set the checkpoints of a group from a file written by "tenure checkpoint export", or from standard
-input if FILE is -. If you list partitions, only those are set. Partitions that are not in the file
-keep their checkpoints. If the file contains invalid lines, the command lists them and changes
+const importHelp = `Set the checkpoints of a group from a file, or from standard input if FILE is -. The file comes from
+"tenure checkpoint export", or is the output of a command that you want to undo. If you list
+partitions, only those are set. If the file has invalid lines, the command lists them and changes
 nothing.
+
+A line replaces the whole checkpoint, and for a part of a job its result and attempts. Only owner_id
+and last_modified_time differ afterwards, because they describe the import. A line with
+"absent":true deletes the checkpoint. Partitions without a line keep theirs, and are listed.
 
 If the file is an export of the same group, exactly-once handlers can still detect a restore of
 their Postgres database. Any other import acts like a reset. See docs/exactly-once.md.
@@ -286,11 +318,19 @@ See docs/migration.md for the steps.
 With --source eventhubs, the command completes the checkpoints from the event hub. It adds missing
 offsets, which the Python and JavaScript clients require, and the event hub's creation time, which
 reveals whether the hub was deleted and recreated.
-
 ` + blobHelp + rewriteHelp
 
+// importFlags are the flags of "tenure checkpoint import".
+type importFlags struct {
+	rewriteFlags
+
+	source   consume.Flags
+	anyGroup bool
+}
+
 func (a *app) checkpointImportCommand() *cobra.Command {
-	var f rewriteFlags
+	// A line states the whole record, so one without an offset is no accident.
+	f := importFlags{rewriteFlags: rewriteFlags{noOffset: true}}
 	command := &cobra.Command{
 		Use: "import GROUP FILE [PARTITION...]", Short: "Set checkpoints from a file or from Blob storage",
 		Long: importHelp,
@@ -298,6 +338,7 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 			"  tenure checkpoint import orders/billing billing.jsonl 7 --force\n" +
 			"  tenure checkpoint import ns.servicebus.windows.net/orders/billing \\\n" +
 			"    https://account.blob.core.windows.net/checkpoints --dry-run",
+		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
 			return a.importCheckpoints(command.Context(), &f, args)
 		},
@@ -309,13 +350,13 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 	return command
 }
 
-func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []string) error {
+func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []string) error {
 	group, err := readGroup(args[0])
 	if err != nil {
 		return err
 	}
 
-	var wanted []tenure.Checkpoint
+	var wanted []groups.PartitionRecords
 	file := args[1]
 	if isContainer(file) {
 		wanted, err = a.readBlobs(ctx, file, group)
@@ -331,10 +372,9 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 	}
 
 	called := args[0]
-	isOfOtherGroup := len(wanted) > 0 && wanted[0].Group != group
-	if isOfOtherGroup && !f.anyGroup {
-		called = wanted[0].Group.String()
-		if !isShortFor(args[0], wanted[0].Group) {
+	if from := wanted[0].Checkpoint.Group; from != group && !f.anyGroup {
+		called = from.String()
+		if !isShortFor(args[0], from) {
 			return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %s, not of %v", file, called, group),
 				"Nothing was changed. To import them anyway, add --any-group.")
 		}
@@ -342,62 +382,94 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 		a.notef("using group %s of %s for %s", called, file, args[0])
 	}
 
-	if only := args[2:]; len(only) > 0 {
-		in := lists.Map(wanted, func(c tenure.Checkpoint) string { return c.PartitionID })
-		for _, id := range only {
-			if !slices.Contains(in, id) {
-				return inspect.Unknown("partition", id, "in "+file, in, "tenure partition list "+args[0])
-			}
+	targets := lists.Map(wanted, func(r groups.PartitionRecords) target { return target{PartitionRecords: r} })
+	inFile := idsOf(targets)
+
+	only := args[2:]
+	for _, id := range only {
+		if !slices.Contains(inFile, id) {
+			return inspect.Unknown("partition", id, "in "+file, inFile, "tenure partition list "+args[0])
+		}
+	}
+
+	work := func(s *groupScope) error {
+		if len(only) > 0 {
+			targets = lists.Filter(targets, func(t target) bool { return slices.Contains(only, t.Checkpoint.PartitionID) })
+		} else {
+			s.noteNotImported(file, inFile)
 		}
 
-		wanted = lists.Filter(wanted, func(c tenure.Checkpoint) bool { return slices.Contains(only, c.PartitionID) })
+		return s.importAll(f, targets, isContainer(args[1]))
 	}
 
 	return a.withAnyGroup(ctx, called, func(s *groupScope) error {
 		if !f.anyGroup {
-			return s.importAll(f, wanted)
+			return work(s)
 		}
 
-		return s.find(func(s *groupScope) error { return s.importAll(f, wanted) }, func([]*groups.Snapshot) error {
+		return s.find(work, func([]*groups.Snapshot) error {
 			s.log.Warn("the group is new; only consumers with exactly this name will use its checkpoints, and those of an "+
 				"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
-			return s.importAll(f, wanted)
+			return work(s)
 		})
 	})
 }
 
-// importAll sets checkpoints. With --source it completes them from the stream first.
-func (s *groupScope) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
-	stream, err := s.openStream(s.ctx, &f.source, s.group, f.interruptible(s.mirror.Snapshot()))
+// noteNotImported names the partitions that have a checkpoint, but are not in the file.
+func (s *groupScope) noteNotImported(file string, inFile []string) {
+	kept := maps.Clone(s.mirror.Snapshot().Checkpoints)
+	for _, id := range inFile {
+		delete(kept, id)
+	}
+
+	if len(kept) > 0 {
+		s.notef("these partitions are not in %s, and keep their checkpoints: %s", file,
+			strings.Join(inspect.Sorted(kept), ", "))
+	}
+}
+
+// importAll writes the records of a file or a container. With --source it completes them from the stream first.
+func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) error {
+	snapshot := s.mirror.Snapshot()
+	for i, t := range targets {
+		// The partition's history shows who set the checkpoint.
+		c := t.Checkpoint
+		c.OwnerID = operator()
+		c.Group = s.group
+		targets[i].Checkpoint = c
+
+		// A blob has no generation. If we import it again, the one that --source has added the first time must stay.
+		if stored := snapshot.Checkpoints[c.PartitionID]; areBlobs && inspect.SamePosition(c, stored) {
+			c.Position = stored.Position
+		}
+
+		// Only a line of the same group restores records. Anything else acts like a reset. Another group's ledger summary
+		// would look like a database restore, and its request is not for this ledger.
+		if areBlobs || t.Checkpoint.Group != s.group {
+			c.State.Ledger = ""
+			c.State.Forget = ""
+			c.State.Retries = ""
+			targets[i].PartitionRecords = snapshot.RecordsAfter(c)
+		}
+	}
+
+	err := s.resolve(f.rewriteFlags, &f.source, targets,
+		func(ctx context.Context, stream consume.Stream, c tenure.Checkpoint) (tenure.Checkpoint, error) {
+			if c.Position.IsZero() {
+				return c, nil
+			}
+
+			return stream.Complete(ctx, c)
+		})
 	if err != nil {
 		return err
 	}
 
-	if stream != nil {
-		defer closeStream(stream)
-	}
-
-	for i := range wanted {
-		// Another group's ledger summary would look like a database restore, and its request is not for this ledger.
-		if wanted[i].Group != s.group {
-			wanted[i].State.Ledger = ""
-			wanted[i].State.Forget = ""
-		}
-
-		// The partition's history shows who set the checkpoint.
-		wanted[i].OwnerID = operator()
-		wanted[i].Group = s.group
-	}
-
-	if err := s.completeFrom(s.ctx, f, stream, wanted); err != nil {
-		return err
-	}
-
-	return s.rewrite(f, s.mirror.Snapshot(), wanted)
+	return s.rewrite(rewrite{rewriteFlags: f.rewriteFlags, since: s.mirror.Snapshot(), targets: targets})
 }
 
-// readFile reads the checkpoints of a file.
-func readFile(name string) (_ []tenure.Checkpoint, err error) {
+// readFile reads the records of a file, which must have some.
+func readFile(name string) (_ []groups.PartitionRecords, err error) {
 	file := os.Stdin
 	if name != "-" {
 		if file, err = os.Open(name); err != nil { //nolint:gosec // The user picks the name.
@@ -407,7 +479,12 @@ func readFile(name string) (_ []tenure.Checkpoint, err error) {
 		defer file.Close() //nolint:errcheck // It is only read.
 	}
 
+	// An empty file is probably the output of a command that has failed.
 	wanted, err := transfer.ReadLines(file)
+	if len(wanted) == 0 {
+		err = cmp.Or(err, errors.New("it is empty"))
+	}
+
 	if err != nil {
 		return nil, &problem.Error{
 			Kind: problem.Usage, What: name + " is not an export of checkpoints; nothing was changed", Err: err,
@@ -417,8 +494,8 @@ func readFile(name string) (_ []tenure.Checkpoint, err error) {
 	return wanted, nil
 }
 
-// readBlobs reads the checkpoints that Event Hubs clients have written to a container.
-func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group) ([]tenure.Checkpoint, error) {
+// readBlobs reads the checkpoints that Event Hubs clients have written to a container, which must have some.
+func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group) ([]groups.PartitionRecords, error) {
 	container, err := a.openBlobs(address)
 	if err != nil {
 		return nil, err
@@ -450,5 +527,7 @@ func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group)
 			zap.Strings("owners", inspect.Sorted(found.Owners)), zap.Time("latest_claim", found.LatestClaim))
 	}
 
-	return sorted(found.Checkpoints), nil
+	return lists.Map(sorted(found.Checkpoints), func(c tenure.Checkpoint) groups.PartitionRecords {
+		return groups.PartitionRecords{Checkpoint: c}
+	}), nil
 }

@@ -24,7 +24,10 @@ forget that they have applied later numbers. If the number is too high, new even
 is too low, old ones are applied twice. Look it up in the backup: the number in the pause's reason
 can be too high, because it may include new events. See docs/positions.md.
 
-Without --force, the partition must have no owner. Afterwards, run "tenure partition resume".`
+Without --force, the partition must have no owner. Afterwards, run "tenure partition resume".
+The checkpoint loses its offset if it moves. Unless a consumer has paused the partition, the command
+may ask you to confirm that with --no-offset.
+` + undoHelp
 
 func (a *app) checkpointTruncateCommand() *cobra.Command {
 	var f rewriteFlags
@@ -35,45 +38,49 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 		Short:   "Go on after a stream has lost its most recent events",
 		Long:    truncateHelp,
 		Example: "  tenure checkpoint truncate orders/billing 7 --after 812\n  tenure partition resume orders/billing 7",
+		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
 			if !command.Flags().Changed("after") || last < -1 {
-				return problem.Misuse("--after needs the sequence number of the last event that has survived, or -1",
-					"See: tenure checkpoint truncate --help")
+				return problem.MisuseWith("--after needs the sequence number of the last event that has survived, or -1",
+					advice.Run("For how to find it:", "tenure checkpoint truncate", "--help"))
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.truncate(&f, args[1], last) })
+			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.truncate(f, args[1], last) })
 		},
 	}
 
 	f.define(command.Flags())
+	f.defineNoOffset(command.Flags())
 	command.Flags().Int64Var(&last, "after", 0, "sequence `number` of the last event that has survived")
 	return command
 }
 
-func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) error {
+func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) error {
 	since := s.mirror.Snapshot()
 	if err := control.Check(since, "partition", partition); err != nil {
 		return err
 	}
 
-	group := advice.Quoted(since.Group.String())
+	group := since.Group.String()
 	next, err := edit.Truncate(since, edit.NewRequest(partition, operator()), last)
 	switch {
 	case errors.Is(err, edit.ErrNoSequenceNumber):
-		return problem.Misuse(fmt.Sprintf("partition %s has no checkpoint with a sequence number", partition),
-			"To set one: tenure checkpoint reset "+group+" "+advice.Quoted(partition)+" --to POSITION --reapply")
+		return problem.MisuseWith(fmt.Sprintf("partition %s has no checkpoint with a sequence number", partition),
+			advice.Run("To set one:", "tenure checkpoint reset", group, partition, "--to", "POSITION", "--reapply"))
 	case err != nil:
 		return problem.Misuse(fmt.Sprintf("--after is %d, but %v", last, err),
 			"The later events are new, and would be missed. Look up the last event in the backup.")
 	}
 
-	if err := s.rewrite(f, since, []tenure.Checkpoint{next}); err != nil {
-		return err
+	supplyOffset := func(c tenure.Checkpoint) advice.Advice {
+		return advice.Run(noOffsetHint+"Otherwise reset the checkpoint to that event, with its offset:",
+			"tenure checkpoint reset", f.resetWithOffset(c)...)
 	}
 
-	if since.Controls.Has(partition, groups.Pause) && !f.dryRun {
-		return s.sayf("The partition is still paused. Next: tenure partition resume %s %s", group, advice.Quoted(partition))
+	err = s.rewrite(rewrite{rewriteFlags: f, since: since, targets: targetsOf(since, next), supplyOffset: supplyOffset})
+	if err == nil && since.Controls.Has(partition, groups.Pause) && !f.dryRun {
+		s.advise(advice.Run("The partition is still paused. To go on:", "tenure partition resume", group, partition))
 	}
 
-	return nil
+	return err
 }

@@ -15,7 +15,8 @@ import (
 // exported is a line of "tenure checkpoint export".
 type exported struct {
 	SequenceNumber int64 `json:"sequence_number"`
-	Offset, Stream string
+	Offset         string
+	Generation     string
 	Ahead, Ledger  string
 	Forget         string
 	Reset          bool
@@ -46,12 +47,12 @@ func TestCheckpointTruncate_KeepsSurvivingProgress(t *testing.T) {
 	}
 
 	c, keeps := change("truncate shop/orders 0 --after 19")
-	require.Equal(t, exported{SequenceNumber: 19, Stream: "g"}, c)
+	require.Equal(t, exported{SequenceNumber: 19, Generation: "g"}, c)
 	require.EqualValues(t, 19, keeps)
 
 	c, keeps = change("truncate shop/orders 0 --after 50")
 	survivors := ahead(seqset.Range{From: 45, To: 50})
-	require.Equal(t, exported{SequenceNumber: 41, Offset: "e7", Stream: "g", Ahead: survivors}, c)
+	require.Equal(t, exported{SequenceNumber: 41, Offset: "e7", Generation: "g", Ahead: survivors}, c)
 	require.EqualValues(t, 50, keeps)
 
 	c, keeps = change("truncate shop/orders 0 --after 19", "reset shop/orders 0 --to earliest")
@@ -80,8 +81,8 @@ func TestCheckpointReset_NamesGeneration(t *testing.T) {
 		return c
 	}
 
-	require.Equal(t, exported{SequenceNumber: 799, Stream: "old", Reset: true}, reset("--to sequence:799"))
-	require.Equal(t, exported{SequenceNumber: 799, Stream: "new", Reset: true},
+	require.Equal(t, exported{SequenceNumber: 799, Generation: "old", Reset: true}, reset("--to sequence:799"))
+	require.Equal(t, exported{SequenceNumber: 799, Generation: "new", Reset: true},
 		reset("--to sequence:799 --generation new"))
 }
 
@@ -130,5 +131,5 @@ func TestPause_ByOwnerIsReportedAsProblem(t *testing.T) {
 
 	s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "20").require(t, exitUsage, "19 or earlier")
 	r := s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "19")
-	require.Contains(t, r.stdout, "Next: tenure partition resume")
+	require.Contains(t, r.stderr, "tenure partition resume local/shop/orders 0")
 }

@@ -28,11 +28,11 @@ func TestCommands_DryRunHasNoEffect(t *testing.T) {
 	}))
 	defer container.Close()
 	arguments := map[string][]string{
-		"checkpoint reset":    {"orders/billing", "--all", "--force", "--to", "earliest"},
-		"checkpoint delete":   {"orders/billing", "--all", "--force"},
+		"checkpoint reset":    {"orders/billing", "0", "3", "--force", "--to", "earliest"},
+		"checkpoint delete":   {"orders/billing", "0", "3", "--force"},
 		"checkpoint import":   {"orders/billing", file, "--force"},
 		"checkpoint export":   {"orders/stopped", container.URL + "/account/checkpoints?sig=s", "--names", "lowercase"},
-		"checkpoint truncate": {"orders/stopped", "0", "--after", "3"},
+		"checkpoint truncate": {"orders/stopped", "0", "--after", "3", "--no-offset"},
 		"group delete":        {"orders/stopped"},
 	}
 	state := func() (revision int64, leases int) {

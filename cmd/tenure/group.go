@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -122,7 +123,11 @@ docs/exactly-once.md).
 
 The command refuses to delete a group that has members or SDK clients, or whose partitions are
 reserved for an absent member (--grace). An event hub's group must be named in full. --dry-run only
-shows what would be deleted. To save the checkpoints first, use "tenure checkpoint export".`
+shows what would be deleted.
+
+The command first prints the checkpoints, with the results and attempts of job parts, to standard
+output. "tenure checkpoint import" restores those. It does not restore the other records, such as
+skipped events, pauses and pins, which the command lists on standard error.`
 
 func (a *app) groupDeleteCommand() *cobra.Command {
 	var dryRun bool
@@ -139,22 +144,22 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	// If the user deletes the local group orders/billing and repeats the command, that name now matches an event hub's
 	// group, which we would delete too.
 	if !sameGroup(s.called, s.group) {
-		return problem.Misuse("the command needs the group's full name",
-			"If you mean this one: tenure group delete "+advice.Quoted(s.group.String()))
+		return problem.MisuseWith("the command needs the group's full name",
+			advice.Run("If you mean this one:", "tenure group delete", s.group.String()))
 	}
 
 	snapshot := s.mirror.Snapshot()
 	if members := inspect.MemberNames(snapshot); len(members) > 0 {
 		return &problem.Error{What: fmt.Sprintf("%v is in use by %s", s.group, inspect.Some(members, 8)),
-			Do: advice.Text("Stop them first. If a member is away, wait for its --grace. See: tenure member list " +
-				advice.Quoted(s.group.String()))}
+			Do: advice.Run("Stop them first. If a member is away, wait for its --grace. To list them:",
+				"tenure member list", s.group.String())}
 	}
 
 	if n := inspect.New(snapshot).Summary.Unclaimed; n > 0 {
 		return &problem.Error{
 			What: fmt.Sprintf("%v is in use: SDK clients read %s without a claim", s.group,
 				screen.Count(n, "partition", "partitions")),
-			Do: advice.Text("Stop them first. See: tenure partition list " + advice.Quoted(s.group.String())),
+			Do: advice.Run("Stop them first. To see the partitions:", "tenure partition list", s.group.String()),
 		}
 	}
 
@@ -181,17 +186,49 @@ func (s *operation) deleteGroup(dryRun bool) error {
 			inspect.Some(lists.Map(foreign, strconv.Quote), 8))
 	}
 
+	if err := s.noteUnrestorable(snapshot, foreign); err != nil {
+		return err
+	}
+
 	if dryRun {
 		return s.sayf("%v would be deleted: %s", s.group, contents)
+	}
+
+	if err := s.printRecords(snapshot, inspect.PartitionNames(snapshot)); err != nil {
+		return fmt.Errorf("nothing was deleted: %w", err)
 	}
 
 	switch err := s.store.DeleteGroup(s.bounded, snapshot); {
 	case errors.Is(err, groups.ErrGroupInUse):
 		return &problem.Error{What: "the group has changed, and was not deleted", Err: err,
-			Do: advice.Text("See: tenure group show " + advice.Quoted(s.group.String()))}
+			Do: advice.Run("To see its state:", "tenure group show", s.group.String())}
 	case err != nil:
 		return fmt.Errorf("delete the group: %w", err)
 	}
 
-	return s.sayf("%v was deleted: %s", s.group, contents)
+	s.notef("%v was deleted: %s", s.group, contents)
+	s.adviseImport(snapshot)
+	return nil
+}
+
+// noteUnrestorable lists the records that are deleted with a group, and are not in its export. The foreign keys stay.
+func (s *groupScope) noteUnrestorable(snapshot *groups.Snapshot, foreign []string) error {
+	all, err := s.store.ListKeys(s.bounded, s.group)
+	if err != nil {
+		return fmt.Errorf("read the group's keys: %w", err)
+	}
+
+	safe := slices.Clone(foreign)
+	for _, id := range exportable(snapshot, inspect.PartitionNames(snapshot)) {
+		safe = append(safe, s.store.KeysOfRecords(s.group, id)...)
+	}
+
+	isSafe := lists.KeyBy(safe, func(key string) string { return key })
+	for _, kv := range all {
+		if _, found := isSafe[string(kv.Key)]; !found {
+			s.notef("an import cannot restore %s: %s", kv.Key, kv.Value)
+		}
+	}
+
+	return nil
 }

@@ -20,7 +20,7 @@ func TestGroupDelete_RequiresNoMembers(t *testing.T) {
 	require.Equal(t, "local/orders/billing would be deleted"+contents, r.stdout)
 	r = s.command("group", "delete", "orders/billing")
 	r.require(t, exitOK)
-	require.Equal(t, "local/orders/billing was deleted"+contents, r.stdout)
+	require.Contains(t, r.stderr, "local/orders/billing was deleted"+contents)
 	s.command("group", "delete", "orders/billing").require(t, exitUsage, `there is no group "local/orders/billing"`)
 
 	s.put("/tenure/v1/ns.servicebus.windows.net/orders/billing/checkpoint/0", `{"sequence_number":1}`)
@@ -30,5 +30,5 @@ func TestGroupDelete_RequiresNoMembers(t *testing.T) {
 	s.put(foreign, "another program's")
 	r = s.command("group", "delete", "ns.servicebus.windows.net/orders/billing")
 	r.require(t, exitOK)
-	require.Contains(t, r.stdout, `except for 1 key that is not a valid record: "`+foreign+`"`)
+	require.Contains(t, r.stderr, `except for 1 key that is not a valid record: "`+foreign+`"`)
 }

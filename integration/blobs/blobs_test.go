@@ -140,6 +140,14 @@ func (s *blobContainer) mustRun(withKey bool, args ...string) string {
 	return r.out
 }
 
+// mustReport is like mustRun with the key, but returns standard error.
+func (s *blobContainer) mustReport(args ...string) string {
+	s.test.t.Helper()
+	r := s.run(true, args...)
+	require.False(s.test.t, r.failed, "%v: %s", args, r.log)
+	return r.log
+}
+
 // positions returns a group's checkpoints from "tenure checkpoint list".
 func (s *blobContainer) positions() map[string]string {
 	s.test.t.Helper()
@@ -190,12 +198,12 @@ func TestImport_RoundTripsWithExport(t *testing.T) {
 
 	dry := s.run(true, "checkpoint", "import", group, s.URL(), "--dry-run")
 	require.False(t, dry.failed, dry.log)
-	require.Regexp(t, `(?m)^10 +- +sequence:7 offset:@0000AB:12 +unowned +set$`, dry.out)
+	require.Regexp(t, `(?m)^10 +- +sequence:7,offset:@0000AB:12 +unowned +set$`, dry.out)
 	require.Contains(t, dry.log, "processor-1", "the log warns of processors that may still write")
 	require.True(t, s.run(false, "checkpoint", "list", group).failed, "a dry run writes nothing")
-	require.Contains(t, s.mustRun(true, "checkpoint", "import", group, s.URL()), "8 checkpoints set")
+	require.Contains(t, s.mustReport("checkpoint", "import", group, s.URL()), "8 checkpoints set")
 	require.Equal(t, wanted, s.positions())
-	require.Contains(t, s.mustRun(true, "checkpoint", "import", group, s.URL()), "8 unchanged")
+	require.Contains(t, s.mustReport("checkpoint", "import", group, s.URL()), "8 unchanged")
 
 	// An export fails for a checkpoint without a sequence number.
 	refused := s.run(true, "checkpoint", "export", group, s.URL(), "--names", "lowercase")
@@ -208,13 +216,15 @@ func TestImport_RoundTripsWithExport(t *testing.T) {
 
 	// Export to another container, and then again over the existing blobs.
 	back := w.newContainer()
-	require.Regexp(t, `(?m)^2 +- +sequence:812 offset:1234$`,
+	require.Regexp(t, `(?m)^2 +- +sequence:812,offset:1234$`,
 		back.mustRun(true, "checkpoint", "export", group, back.URL(), "--names", "lowercase", "--dry-run"))
 	require.Empty(t, back.names(), "a dry run writes nothing")
-	for range 2 {
+	for _, replaced := range []string{`"partition":"2","absent":true`, `"partition":"2","sequence_number":812`} {
 		// The command finds the namespace itself.
-		written := back.mustRun(true, "checkpoint", "export", hub+"/"+consumers, back.URL(), "--names", "lowercase")
-		require.Contains(t, written, "5 checkpoints written")
+		written := back.run(true, "checkpoint", "export", hub+"/"+consumers, back.URL(), "--names", "lowercase")
+		require.False(t, written.failed, written.log)
+		require.Contains(t, written.log, "5 checkpoints written")
+		require.Contains(t, written.out, replaced)
 	}
 	var read []struct {
 		PartitionID    string
@@ -244,6 +254,7 @@ func TestExport_WritesCheckpointsWithoutOffset(t *testing.T) {
 	// The container has an older checkpoint. If its offset remained, Java would prefer it to the new sequence number.
 	back := w.newContainer()
 	back.put(folded+"/checkpoint/0", map[string]string{"sequencenumber": "9", "offset": "900"})
+	back.put(folded+"/checkpoint/1", map[string]string{"sequencenumber": "seven"})
 
 	const warning = `checkpoints have no offset.*Go, Python and JavaScript.*\["0"\].*--source eventhubs`
 	dry := back.run(true, "checkpoint", "export", group, back.URL(), "--names", "lowercase", "--dry-run")
@@ -253,6 +264,7 @@ func TestExport_WritesCheckpointsWithoutOffset(t *testing.T) {
 	written := back.run(true, "checkpoint", "export", group, back.URL(), "--names", "lowercase")
 	require.False(t, written.failed, written.log)
 	require.Regexp(t, warning, written.log)
+	require.Regexp(t, "partition 1 is invalid.*seven", written.log)
 	for partition, want := range map[string]map[string]*string{
 		"0": {"Sequencenumber": new("19")},
 		"1": {"Sequencenumber": new("7"), "Offset": new("700")},
@@ -315,7 +327,7 @@ func TestExport_ExactNamesLeaveNoStaleCopy(t *testing.T) {
 
 	// The client finds the export.
 	s := w.newContainer()
-	written := s.mustRun(true, "checkpoint", "export", group, s.URL(), "--names", "exact")
+	written := s.mustReport("checkpoint", "export", group, s.URL(), "--names", "exact")
 	require.Contains(t, written, "written under "+group)
 	require.Equal(t, map[string]string{"0": "5 50"}, s.read(namespace, hub, consumers))
 

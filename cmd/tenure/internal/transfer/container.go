@@ -16,6 +16,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/checkpoints"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/bloberror"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
@@ -97,8 +99,8 @@ func (c *Container) explain(ctx context.Context, err error) error {
 			Kind: problem.Usage,
 			What: "access to " + c.name + " is denied",
 			Err:  err,
-			Do: advice.Text("Set AZURE_STORAGE_CONNECTION_STRING, with the account's key or a SAS token that may list, read and write, " +
-				"or give this machine's identity the role Storage Blob Data Contributor."),
+			Do: advice.Text("Set AZURE_STORAGE_CONNECTION_STRING, with the account's key or a SAS token that may list, " +
+				"read and write, or give this machine's identity the role Storage Blob Data Contributor."),
 		}
 	}
 
@@ -137,23 +139,25 @@ func offsetOf(at tenure.Position) *string {
 	return nil
 }
 
-// CheckSpelling returns an error if the container has blobs of the group whose names are spelled differently.
+// ReadForExport returns what [Container.Write] would replace, including invalid blobs. It returns an error if the
+// container has blobs of the group whose names are spelled differently.
 //
 // If the fleet reads those, it would miss an export under this spelling. If it does not, they would remain as a stale
 // copy that contradicts the fleet's checkpoints at the next import. Writing both spellings leaves such a copy too.
-func (c *Container) CheckSpelling(ctx context.Context, spelling tenure.Group) error {
+func (c *Container) ReadForExport(ctx context.Context, spelling tenure.Group) (*Contents, error) {
 	found, err := c.list(ctx, spelling)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	delete(found.spellings, spelling.String())
 	if len(found.spellings) == 0 {
-		return nil
+		return found, nil
 	}
 
 	others := strings.Join(inspect.Sorted(found.spellings), " and ")
-	return problem.Misuse(fmt.Sprintf("the export is for %v, but the container has blobs under %s", spelling, others),
+	return nil, problem.Misuse(
+		fmt.Sprintf("the export is for %v, but the container has blobs under %s", spelling, others),
 		"If the fleet's client wrote those, select their spelling with --names and GROUP. "+
 			"Otherwise delete them, including the ownerships, or use another container.")
 }
@@ -194,6 +198,9 @@ func (c *Container) Write(ctx context.Context, spelling tenure.Group, all []tenu
 type Contents struct {
 	// Checkpoints are the checkpoints by partition.
 	Checkpoints map[string]tenure.Checkpoint
+
+	// Invalid holds the metadata of the checkpoints that cannot be decoded, as JSON, by partition.
+	Invalid map[string][]byte
 
 	// Owners are the IDs of all owners. A processor that stopped normally has relinquished its partitions, and is not
 	// among them.
@@ -238,6 +245,7 @@ func (c *Container) Read(ctx context.Context, group tenure.Group) (*Contents, er
 func (c *Container) list(ctx context.Context, group tenure.Group) (*Contents, error) {
 	found := &Contents{
 		Checkpoints: make(map[string]tenure.Checkpoint),
+		Invalid:     make(map[string][]byte),
 		Owners:      make(map[string]bool),
 		Others:      make(map[string]bool),
 		group:       group,
@@ -306,6 +314,9 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 		l.spellings[spelling.String()] = true
 		if err := l.addCheckpoint(name, partition, metadata); err != nil {
 			l.problems = append(l.problems, fmt.Errorf("blob %q: %w", name, err))
+
+			// With this option, a map of strings cannot fail.
+			l.Invalid[partition], _ = json.Marshal(metadata, jsontext.AllowInvalidUTF8(true))
 		}
 	}
 }

@@ -3,13 +3,17 @@
 //
 // # Files
 //
-// A file holds one checkpoint per line, as a JSON object:
+// A file holds one partition per line, as a JSON object:
 //
 //	{"group":"local/orders/billing","partition":"7","sequence_number":41,"offset":"8589934592","owner_id":"pod-2"}
+//	{"group":"local/orders/billing","partition":"8","absent":true}
 //
-// A checkpoint needs a sequence_number or an offset. As in the wire format, an absent value differs from 0 and from an
-// empty string. For an event hub, however, an empty offset counts as absent, as do the placeholders that some clients
-// write. owner_id and last_modified_time are informational.
+// A line has the fields of a checkpoint in the wire format, with "generation" for "stream", and needs a sequence_number
+// or an offset. Or it states with "absent" that there is no checkpoint. For a part of a job, "result" and "attempts"
+// are its controls "finished" and "attempts". owner_id and last_modified_time are informational.
+//
+// A missing value differs from 0 and from an empty string. For an event hub, however, an empty offset counts as
+// missing, as do the placeholders that some clients write, unless last_modified_time marks the line as exported.
 //
 // # Blob Storage
 //

@@ -12,6 +12,6 @@ func TestReadLines_AcceptsLargeNumbersInBothForms(t *testing.T) {
 		read, err := ReadLines(strings.NewReader(`{"group":"a/b","partition":"0","sequence_number":` + number + `}`))
 
 		require.NoError(t, err)
-		require.Equal(t, int64(1<<53+1), read[0].Position.SequenceNumber())
+		require.Equal(t, int64(1<<53+1), read[0].Checkpoint.Position.SequenceNumber())
 	}
 }

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
@@ -20,44 +20,64 @@ import (
 
 // line is a line of a file.
 type line struct {
-	Group            string    `json:"group"`
-	Partition        string    `json:"partition"`
+	Group     string `json:"group"`
+	Partition string `json:"partition"`
+	Absent    bool   `json:"absent,omitzero"` // the partition has no checkpoint
+
+	checkpointFields
+
+	// The records of a part of a job. Result is omitted if it only repeats Finished.
+	Result   *groups.Control  `json:"result,omitzero"`
+	Attempts *groups.Attempts `json:"attempts,omitzero"`
+}
+
+// checkpointFields are the fields of a line that describe a checkpoint.
+type checkpointFields struct {
 	SequenceNumber   *int64    `json:"sequence_number,omitzero"`
 	Offset           *string   `json:"offset,omitzero"`
 	OwnerID          string    `json:"owner_id,omitzero"`
 	LastModifiedTime time.Time `json:"last_modified_time,omitzero"`
-	Stream           string    `json:"stream,omitzero"`
-	Finished         bool      `json:"finished,omitzero"`
-	Ahead            string    `json:"ahead,omitzero"`
-	Skips            int       `json:"skips,omitzero"`
-	Blocked          bool      `json:"blocked,omitzero"`
-	Ledger           string    `json:"ledger,omitzero"`
-	Forget           string    `json:"forget,omitzero"`
-	Reset            bool      `json:"reset,omitzero"`
+	Generation       string    `json:"generation,omitzero"`
+
+	state
 }
 
-// WriteLines writes the checkpoints of a snapshot, in the natural order of their partitions (2 before 10).
-func WriteLines(w io.Writer, s *groups.Snapshot) error {
+// state is [tenure.CheckpointState] with the names of its fields in a line. The conversions between the two stop
+// compiling if a field is added to only one.
+type state struct {
+	Finished bool   `json:"finished,omitzero"`
+	Ahead    string `json:"ahead,omitzero"`
+	Retries  string `json:"retries,omitzero"`
+	Skips    int    `json:"skips,omitzero"`
+	Blocked  bool   `json:"blocked,omitzero"`
+	Ledger   string `json:"ledger,omitzero"`
+	Forget   string `json:"forget,omitzero"`
+	Reset    bool   `json:"reset,omitzero"`
+	Arrivals *int64 `json:"arrivals,omitzero"`
+}
+
+// WriteLines writes one line for the records of each partition.
+func WriteLines(w io.Writer, all []groups.PartitionRecords) error {
 	out := bufio.NewWriter(w)
 	encoder := jsontext.NewEncoder(screen.Escaping(out))
 
-	for _, id := range inspect.Sorted(s.Checkpoints) {
-		c := s.Checkpoints[id]
+	for _, r := range all {
+		c := r.Checkpoint
 		l := line{
-			Group:            s.Group.String(),
-			Partition:        id,
-			SequenceNumber:   record.NullableNumber(c.Position),
-			Offset:           record.NullableOffset(c),
-			OwnerID:          c.OwnerID,
-			LastModifiedTime: c.LastModifiedTime,
-			Stream:           c.Position.Generation(),
-			Finished:         c.State.Finished,
-			Ahead:            c.State.Ahead,
-			Skips:            c.State.Skips,
-			Blocked:          c.State.Blocked,
-			Ledger:           c.State.Ledger,
-			Forget:           c.State.Forget,
-			Reset:            c.State.Reset,
+			Group: c.Group.String(), Partition: c.PartitionID, Absent: !record.HasPosition(c),
+			Result: r.Finished, Attempts: r.Attempts,
+			checkpointFields: checkpointFields{
+				SequenceNumber:   record.NullableNumber(c.Position),
+				Offset:           record.NullableOffset(c),
+				OwnerID:          c.OwnerID,
+				LastModifiedTime: c.LastModifiedTime,
+				Generation:       c.Position.Generation(),
+				state:            state(c.State),
+			},
+		}
+
+		if l.Finished && reflect.DeepEqual(l.Result, &groups.Control{}) {
+			l.Result = nil
 		}
 
 		if err := json.MarshalEncode(encoder, l, json.WithMarshalers(screen.Integers())); err != nil {
@@ -76,12 +96,12 @@ func WriteLines(w io.Writer, s *groups.Snapshot) error {
 // most six.
 const maxLine = 2 << 20
 
-// ReadLines reads the checkpoints in a file, which must all belong to the same group. If any lines are invalid, it
-// returns no checkpoints and an error that lists up to twenty of them.
-func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
+// ReadLines reads the records in a file, which must all belong to the same group. If any lines are invalid, it returns
+// no records and an error that lists up to twenty of them.
+func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 	const maxErrors = 20
 
-	var all []tenure.Checkpoint
+	var all []groups.PartitionRecords
 	var invalid []error
 	lineOf := make(map[string]int) // by partition
 
@@ -94,11 +114,12 @@ func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 			continue
 		}
 
-		c, err := parse(lines.Bytes())
+		records, err := parse(lines.Bytes())
+		c := records.Checkpoint
 		switch {
 		case err != nil:
-		case len(all) > 0 && c.Group != all[0].Group:
-			err = fmt.Errorf("it belongs to %s, not to %s", c.Group, all[0].Group)
+		case len(all) > 0 && c.Group != all[0].Checkpoint.Group:
+			err = fmt.Errorf("it belongs to %s, not to %s", c.Group, all[0].Checkpoint.Group)
 		case lineOf[c.PartitionID] > 0:
 			err = fmt.Errorf("partition %q is already in line %d", c.PartitionID, lineOf[c.PartitionID])
 		}
@@ -109,7 +130,7 @@ func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 		}
 
 		lineOf[c.PartitionID] = number
-		all = append(all, c)
+		all = append(all, records)
 	}
 
 	if err := lines.Err(); err != nil {
@@ -124,7 +145,7 @@ func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 }
 
 // parse parses a line.
-func parse(text []byte) (tenure.Checkpoint, error) {
+func parse(text []byte) (groups.PartitionRecords, error) {
 	// Tools in languages with 64-bit integers may write large numbers without quotes.
 	eitherForm := json.UnmarshalFunc(func(value []byte, n *int64) error {
 		var ok bool
@@ -138,33 +159,44 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 
 	var l line
 	if err := json.Unmarshal(text, &l, json.RejectUnknownMembers(true), json.WithUnmarshalers(eitherForm)); err != nil {
-		return tenure.Checkpoint{}, fmt.Errorf("not a checkpoint: %w", err)
+		return groups.PartitionRecords{}, fmt.Errorf("not a checkpoint: %w", err)
 	}
 
 	group, err := tenure.ParseGroup(l.Group)
 	switch {
 	case err != nil:
-		return tenure.Checkpoint{}, fmt.Errorf("not a checkpoint: %w", err)
+		return groups.PartitionRecords{}, fmt.Errorf("not a checkpoint: %w", err)
 	case l.Partition == "":
-		return tenure.Checkpoint{}, errors.New("partition is missing")
+		return groups.PartitionRecords{}, errors.New("partition is missing")
 	}
 
-	c := tenure.Checkpoint{
-		Group:       group,
-		PartitionID: l.Partition,
-		OwnerID:     l.OwnerID,
-		Position:    tenure.Position{}.WithGeneration(l.Stream),
-		State: tenure.CheckpointState{
-			Finished: l.Finished, Ahead: l.Ahead, Skips: l.Skips, Blocked: l.Blocked,
-			Ledger: l.Ledger, Forget: l.Forget, Reset: l.Reset,
-		},
-	}
-	c = record.WithNullable(c, l.SequenceNumber, l.Offset)
-	c = record.CleanCheckpoint(c)
-
-	if !record.HasPosition(c) {
-		return tenure.Checkpoint{}, errors.New("it has neither sequence_number nor offset")
+	c := l.checkpoint(group)
+	switch {
+	case l.Absent && l.checkpointFields != checkpointFields{}:
+		return groups.PartitionRecords{}, errors.New("it is absent, but has fields of a checkpoint")
+	case !l.Absent && !record.HasPosition(c):
+		return groups.PartitionRecords{}, errors.New("it has neither sequence_number nor offset")
+	case l.Finished && l.Result == nil:
+		l.Result = &groups.Control{}
 	}
 
-	return c, nil
+	return groups.PartitionRecords{Checkpoint: c, Finished: l.Result, Attempts: l.Attempts}, nil
+}
+
+func (l *line) checkpoint(group tenure.Group) tenure.Checkpoint {
+	c := record.WithNullable(tenure.Checkpoint{
+		Group:            group,
+		PartitionID:      l.Partition,
+		OwnerID:          l.OwnerID,
+		LastModifiedTime: l.LastModifiedTime,
+		Position:         tenure.Position{}.WithGeneration(l.Generation),
+		State:            tenure.CheckpointState(l.state),
+	}, l.SequenceNumber, l.Offset)
+
+	// A line with the time of a write is the copy of a record. An undo must restore even its placeholders.
+	if l.LastModifiedTime.IsZero() {
+		return record.CleanCheckpoint(c)
+	}
+
+	return c
 }

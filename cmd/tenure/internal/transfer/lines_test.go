@@ -22,7 +22,7 @@ func TestReadLines_RoundTrip(t *testing.T) {
 			Namespace: name.Draw(t, "namespace"), Stream: name.Draw(t, "hub"),
 			Name: name.Draw(t, "group"),
 		}
-		s := &groups.Snapshot{Group: group, Checkpoints: make(map[string]tenure.Checkpoint)}
+		var all []groups.PartitionRecords
 		for _, id := range rapid.SliceOfDistinct(name, rapid.ID).Draw(t, "partitions") {
 			c := tenure.Checkpoint{Group: group, PartitionID: id, OwnerID: rapid.String().Draw(t, "owner")}
 			if rapid.Bool().Draw(t, "has a sequence number") {
@@ -33,16 +33,13 @@ func TestReadLines_RoundTrip(t *testing.T) {
 				offset := "@" + rapid.String().Draw(t, "offset") // Some texts without "@" are placeholders for no offset.
 				c = record.WithNullable(c, record.NullableNumber(c.Position), &offset)
 			}
-			s.Checkpoints[id] = c
+			all = append(all, groups.PartitionRecords{Checkpoint: c})
 		}
 		var file bytes.Buffer
-		require.NoError(t, WriteLines(&file, s))
+		require.NoError(t, WriteLines(&file, all))
 		read, err := ReadLines(&file)
 		require.NoError(t, err)
-		require.Len(t, read, len(s.Checkpoints))
-		for _, c := range read {
-			require.Empty(t, cmp.Diff(s.Checkpoints[c.PartitionID], c))
-		}
+		require.Empty(t, cmp.Diff(all, read))
 	})
 }
 
@@ -61,6 +58,7 @@ func TestReadLines_RejectsInvalidLine(t *testing.T) {
 		`{"group":"local/orders/billing","partition":"1","offset":"","ofset":""}`:     `unknown object member name "ofset"`,
 		`{"group":"local/orders/billing","partition":"1","offset":""} 1`:              "after top-level value",
 		"{\"group\":\"local/orders/billing\",\"partition\":\"\xff\",\"offset\":\"\"}": "invalid UTF-8",
+		`{"group":"local/orders/billing","partition":"1","absent":true,"offset":"1"}`: "it is absent, but has fields",
 		valid: `partition "0" is already in line 1`,
 	} {
 		_, err := ReadLines(strings.NewReader(valid + "\n\n" + invalid + "\n"))
@@ -80,18 +78,15 @@ func FuzzReadLines(f *testing.F) {
 			require.Empty(t, read)
 			return
 		}
-		s := &groups.Snapshot{Checkpoints: make(map[string]tenure.Checkpoint)}
-		for _, c := range read {
-			s.Group, s.Checkpoints[c.PartitionID] = c.Group, c
+		partitions := make(map[string]bool)
+		for _, r := range read {
+			partitions[r.Checkpoint.PartitionID] = true
 		}
-		require.Len(t, s.Checkpoints, len(read), "each partition once")
+		require.Len(t, partitions, len(read), "each partition once")
 		var again bytes.Buffer
-		require.NoError(t, WriteLines(&again, s))
+		require.NoError(t, WriteLines(&again, read))
 		reread, err := ReadLines(&again)
 		require.NoError(t, err)
-		require.Len(t, reread, len(read))
-		for _, c := range reread {
-			require.Empty(t, cmp.Diff(s.Checkpoints[c.PartitionID], c))
-		}
+		require.Empty(t, cmp.Diff(read, reread, cmp.AllowUnexported(groups.Attempts{})))
 	})
 }

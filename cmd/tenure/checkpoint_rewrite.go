@@ -1,0 +1,348 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/spf13/pflag"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
+	"github.com/tenure-go/tenure/internal/edit"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// This file is how commands change checkpoints. A command states the records that it wants. They are compared with a
+// snapshot once, and the resulting plan is printed for --dry-run, or else applied.
+
+const undoHelp = `
+Before it changes anything, the command prints the records that it replaces to standard output.
+To undo it, pass those lines to "tenure checkpoint import".
+`
+
+const rewriteHelp = undoHelp + `
+The command refuses to change owned partitions, because the owner would overwrite the checkpoint
+with its own position. Pause them first (tenure partition pause), or add --force to delete the
+ownership and change the checkpoint in one transaction. The owner notices immediately and stops its
+handler, and the next owner starts at the new checkpoint. If that is another member, the old and new
+handlers may overlap briefly. --force does not work for Event Hubs SDK processors, which would
+continue from their own position. Stop them instead.
+
+--dry-run shows the changes without making them, and fails if they would be refused. It never
+disconnects a reader, even with --force. If that prevents it from resolving a position, it says so.
+The command writes in batches, and fails if the group changes concurrently. In that case, keep the
+lines that it has printed, and run it again.`
+
+// rewriteFlags are the flags that commands which change checkpoints share.
+type rewriteFlags struct{ force, dryRun, noOffset bool }
+
+func (f *rewriteFlags) define(flags *pflag.FlagSet) {
+	flags.BoolVar(&f.force, "force", false, "also change owned partitions, taking them from their owners")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "show the changes without making them")
+}
+
+func (f *rewriteFlags) defineNoOffset(flags *pflag.FlagSet) {
+	flags.BoolVar(&f.noOffset, "no-offset", false,
+		"allow a checkpoint without an offset, because the program resumes at the sequence number")
+}
+
+// noOffsetHint begins the advice for a change that would drop an offset.
+const noOffsetHint = "A worker that resumes at its offset would repeat the whole partition. If the program resumes " +
+	"at the sequence number, add --no-offset. "
+
+// rewrite is a command's request to change checkpoints.
+type rewrite struct {
+	rewriteFlags
+
+	since   *groups.Snapshot
+	targets []target
+	ops     []clientv3.Op // are applied with the first change
+
+	// supplyOffset returns the advice for a new checkpoint that lacks its offset. If the targets cannot drop one by
+	// accident, set noOffset instead.
+	supplyOffset func(next tenure.Checkpoint) advice.Advice
+}
+
+// target is the records that a partition should have.
+type target struct {
+	groups.PartitionRecords
+
+	// unresolved means that a dry run could not read the position, or its offset, from the stream.
+	unresolved bool
+}
+
+// targetsOf returns the targets that write checkpoints, see [groups.Snapshot.RecordsAfter].
+func targetsOf(since *groups.Snapshot, checkpoints ...tenure.Checkpoint) []target {
+	return lists.Map(checkpoints, func(c tenure.Checkpoint) target {
+		return target{PartitionRecords: since.RecordsAfter(c)}
+	})
+}
+
+// action is what happens to a partition. Its value is the text for --dry-run.
+type action string
+
+const (
+	actionNone    action = "none"
+	actionSet     action = "set"
+	actionDelete  action = "delete"
+	refuseOwned   action = "refuse: it has an owner"
+	refuseForeign action = "refuse: its owner is not a member"
+	refuseOffset  action = "refuse: it would lose its offset"
+)
+
+// change is the plan for one partition.
+type change struct {
+	partition string
+	old       groups.PartitionRecords
+	next      target
+	owner     tenure.Ownership // without an OwnerID if there is none
+	action    action
+}
+
+// plan is all that a rewrite will do.
+type plan []change
+
+// with returns the changes that have one of the actions.
+func (p plan) with(actions ...action) plan {
+	return lists.Filter(p, func(c change) bool { return slices.Contains(actions, c.action) })
+}
+
+// rewrite plans a request, and applies it, or prints it for --dry-run. It changes nothing if any partition is refused.
+func (s *groupScope) rewrite(r rewrite) error {
+	p := plan(lists.Map(r.targets, r.changeTo))
+	refusal := r.refusalOf(p)
+
+	switch {
+	case r.dryRun:
+		return cmp.Or(s.printPlan(p), refusal)
+	case refusal != nil:
+		return refusal
+	}
+
+	return s.applyPlan(r, p)
+}
+
+// changeTo decides what happens to a target's partition.
+func (r rewrite) changeTo(next target) change {
+	id := next.Checkpoint.PartitionID
+	c := change{partition: id, old: r.since.RecordsOf(id), next: next, owner: r.since.Ownerships[id]}
+
+	isOwned := c.owner.OwnerID != ""
+	_, isMember := r.since.Members[c.owner.OwnerID]
+
+	// Even if the records are equal, an owner may be further on, and would later store its own position.
+	isKnown := !isOwned && !next.unresolved && !inspect.IsCorrupt(r.since, id)
+	mayDropOffset := r.noOffset || next.unresolved
+
+	switch {
+	case isOwned && !isMember:
+		c.action = refuseForeign
+	case isOwned && !r.force:
+		c.action = refuseOwned
+	case !mayDropOffset && edit.DropsOffset(r.since, next.Checkpoint):
+		c.action = refuseOffset
+	case isKnown && sameRecords(c.old, next.PartitionRecords):
+		c.action = actionNone
+	case record.HasPosition(next.Checkpoint), next.unresolved:
+		c.action = actionSet
+	default:
+		c.action = actionDelete
+	}
+
+	return c
+}
+
+// sameRecords reports whether records differ only in who wrote the checkpoint, and when.
+func sameRecords(a, b groups.PartitionRecords) bool {
+	a.Checkpoint.OwnerID = b.Checkpoint.OwnerID
+	a.Checkpoint.LastModifiedTime = b.Checkpoint.LastModifiedTime
+	return reflect.DeepEqual(a, b)
+}
+
+// refusalOf returns the error for the refusals in a plan, or nil if there are none.
+func (r rewrite) refusalOf(p plan) error {
+	if owned := p.with(refuseOwned, refuseForeign); len(owned) > 0 {
+		err := &groups.OwnedError{Ownerships: lists.Map(owned, func(c change) tenure.Ownership { return c.owner })}
+		return explainRewrite(err, len(owned.with(refuseOwned)) == 0)
+	}
+
+	dropping := p.with(refuseOffset)
+	if len(dropping) == 0 {
+		return nil
+	}
+
+	positions := lists.Map(dropping, func(c change) string {
+		return fmt.Sprintf("%s (at %s)", c.partition, consume.FormatPosition(c.old.Checkpoint.Position))
+	})
+
+	return problem.MisuseWith("nothing was changed: partitions would lose their offsets: "+inspect.Some(positions, 8),
+		r.supplyOffset(dropping[0].next.Checkpoint))
+}
+
+// explainRewrite adds advice to the error of a rewrite. onlyClients means that no member's ownership is in the way.
+func explainRewrite(err error, onlyClients bool) error {
+	owned, isOwned := errors.AsType[*groups.OwnedError](err)
+	switch {
+	case isOwned && onlyClients:
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("The owners are Event Hubs SDK " +
+			"processors, which would continue from their own positions. Stop them first.")}
+	case isOwned:
+		ids := lists.Map(owned.Ownerships, func(o tenure.Ownership) string { return o.PartitionID })
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Run(
+			"Event Hubs SDK clients must be stopped. Take the partitions from members with --force, or pause them first:",
+			"tenure partition pause", slices.Insert(ids, 0, owned.Ownerships[0].Group.String())...)}
+	case errors.Is(err, tenure.ErrCheckpointConflict):
+		return &problem.Error{What: "the group changed while the command was running", Err: err,
+			Do: advice.Text("Keep the lines that it has printed, which undo its changes. Review the checkpoints and run " +
+				"the command again. It only changes those that still differ.")}
+	}
+
+	return err
+}
+
+// printPlan prints the changes for --dry-run.
+func (s *groupScope) printPlan(p plan) error {
+	t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW", "OWNER", "ACTION"}}
+	var unresolved []string
+
+	for _, c := range p {
+		does := string(c.action)
+		if c.owner.OwnerID != "" && (c.action == actionSet || c.action == actionDelete) {
+			does += ", and take it from its owner"
+		}
+
+		next := consume.FormatPosition(c.next.Checkpoint.Position)
+		if c.next.unresolved {
+			unresolved = append(unresolved, c.partition)
+			next += " (unresolved)"
+		}
+
+		t.Add(c.partition, consume.FormatPosition(c.old.Checkpoint.Position), next, cmp.Or(c.owner.OwnerID, "unowned"), does)
+	}
+
+	return s.show(&outputFlags{}, nil, func(page *inspect.Page) {
+		page.Table(t)
+		if len(unresolved) > 0 {
+			page.Linef("")
+			page.Linef("Unresolved positions (%s): reading them needs a link that has an owner, in consumer group %s.",
+				inspect.Some(unresolved, 8), azeventhubs.DefaultConsumerGroup)
+			page.Linef("A dry run takes no link. A real run with --force disconnects this group's members if necessary.")
+		}
+	})
+}
+
+// applyPlan prints the records that a plan replaces, and then replaces them. Standard output gets nothing else, so that
+// it can be imported.
+func (s *groupScope) applyPlan(r rewrite, p plan) error {
+	changes := p.with(actionSet, actionDelete)
+	ids := lists.Map(changes, func(c change) string { return c.partition })
+	if err := cmp.Or(s.printRecords(r.since, ids), s.noteCorrupt(r.since, ids)); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
+
+	// The time limit starts only now, because the reader of standard output may have been slow.
+	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
+	defer cancel()
+
+	next := lists.Map(changes, func(c change) groups.PartitionRecords { return c.next.PartitionRecords })
+	err := s.store.RewriteRecords(bounded, r.since, next, &groups.RewriteOptions{
+		TakeAway: r.force, Ops: r.ops, Overtaken: s.noteOvertaken,
+		Progress: func(n int) {
+			if n < len(changes) {
+				s.notef("%d of %d checkpoints changed", n, len(changes))
+			}
+		},
+	})
+	if err != nil {
+		return explainRewrite(err, r.force)
+	}
+
+	s.notef("%s set, %d deleted, %d unchanged", screen.Count(len(p.with(actionSet)), "checkpoint", "checkpoints"),
+		len(p.with(actionDelete)), len(p.with(actionNone)))
+
+	if len(changes) > 0 {
+		s.adviseImport(r.since)
+	}
+
+	return nil
+}
+
+// printRecords prints the records of partitions to standard output, in the format of an export.
+func (s *groupScope) printRecords(since *groups.Snapshot, ids []string) error {
+	return transfer.WriteLines(s.stdout, lists.Map(exportable(since, ids), since.RecordsOf))
+}
+
+// exportable omits the partitions with a corrupt checkpoint, which no line can state.
+func exportable(since *groups.Snapshot, ids []string) []string {
+	return lists.Filter(ids, func(id string) bool { return !inspect.IsCorrupt(since, id) })
+}
+
+// noteCorrupt prints the records of partitions that printRecords cannot, as they are in etcd.
+func (s *groupScope) noteCorrupt(since *groups.Snapshot, ids []string) error {
+	if len(since.Corrupt) == 0 {
+		return nil
+	}
+
+	unprinted := make(map[string]bool)
+	for _, id := range ids {
+		hasNoLine := inspect.IsCorrupt(since, id)
+		for _, key := range s.store.KeysOfRecords(s.group, id) {
+			unprinted[key] = hasNoLine || since.Corrupt[key] != nil
+		}
+
+		// A rewrite deletes the ownership too.
+		key := s.store.Keys.Key(s.group, record.KindOwnership, id)
+		unprinted[key] = since.Corrupt[key] != nil
+	}
+
+	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
+	defer cancel()
+
+	all, err := s.store.ListKeys(bounded, s.group)
+	for _, kv := range all {
+		if unprinted[string(kv.Key)] {
+			s.notef("because of a corrupt record, an import cannot restore %s, which was %q", kv.Key, kv.Value)
+		}
+	}
+
+	return err
+}
+
+// noteOvertaken prints a checkpoint that an owner has stored after the snapshot, and so is not on standard output.
+func (s *groupScope) noteOvertaken(replaced tenure.Checkpoint) {
+	s.notef("the owner of partition %s had just stored a later checkpoint; to restore that, import this line instead:",
+		replaced.PartitionID)
+
+	// As with all messages, there is nowhere to report an error.
+	_ = transfer.WriteLines(s.stderr, []groups.PartitionRecords{{Checkpoint: replaced}})
+}
+
+// adviseImport prints how to undo a command that has printed its records.
+func (s *groupScope) adviseImport(since *groups.Snapshot) {
+	arguments := []string{s.group.String(), "FILE"}
+	if len(since.Members) > 0 {
+		arguments = append(arguments, "--force")
+	}
+
+	s.advise(advice.Run("To undo, save the lines from standard output as FILE, and import them:",
+		"tenure checkpoint import", arguments...))
+}
+
+// advise prints a next step to standard error.
+func (a *app) advise(next advice.Advice) {
+	a.notef("%s", next.Text)
+	a.notef("  %s", next.Command)
+}

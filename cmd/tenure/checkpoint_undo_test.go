@@ -1,0 +1,387 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/seqset"
+)
+
+// fileWith returns the name of a new file.
+func fileWith(t *testing.T, text string) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "lines.jsonl")
+	require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
+	return name
+}
+
+// succeed runs a command line that must succeed.
+func (s *seen) succeed(line string) result {
+	s.t.Helper()
+	r := s.command(strings.Fields(line)...)
+	r.require(s.t, exitOK)
+	return r
+}
+
+// recordsOf returns the values of a group's keys, without the fields that describe the latest write of a checkpoint.
+func (s *seen) recordsOf(group string) map[string]map[string]any {
+	s.t.Helper()
+	prefix := "/tenure/v1/" + group + "/"
+	found, err := s.client.Get(s.t.Context(), prefix, clientv3.WithPrefix())
+	require.NoError(s.t, err)
+
+	all := make(map[string]map[string]any)
+	for _, kv := range found.Kvs {
+		var fields map[string]any
+		require.NoError(s.t, json.Unmarshal(kv.Value, &fields))
+
+		key := strings.TrimPrefix(string(kv.Key), prefix)
+		if strings.HasPrefix(key, "checkpoint/") {
+			delete(fields, "owner_id")
+			delete(fields, "last_modified_time")
+			delete(fields, "write_id")
+		}
+
+		all[key] = fields
+	}
+
+	return all
+}
+
+// fullRecords returns records in which every field is set, apart from those that only a pause or a pin has.
+func fullRecords(group tenure.Group, id string) groups.PartitionRecords {
+	now := time.Now().UTC()
+
+	return groups.PartitionRecords{
+		Checkpoint: tenure.Checkpoint{
+			Group: group, PartitionID: id, OwnerID: "pod-1", LastModifiedTime: now, EmptyOffset: true,
+			Position: tenure.At(41).WithOffset("4100").WithGeneration("g"),
+			State: tenure.CheckpointState{
+				Finished: true,
+				Ahead:    seqset.Encode(41, 0, []seqset.Range{{From: 45, To: 60}}),
+				Retries:  "43,attempts=2 62,attempts=1,due=2026-03-01T13:34:56.789Z",
+				Skips:    3,
+				Blocked:  true,
+				Ledger:   "record=shop applied=0,42,0",
+				Forget:   "id=old truncated=70 reapply=55",
+				Reset:    true,
+				Arrivals: new(int64(600)),
+			},
+		},
+		Finished: &groups.Control{Reason: "it has used all attempts", Failed: true, Error: "no database\n\x1b[2J"},
+		Attempts: &groups.Attempts{
+			Count: 3, Crashes: 1, Error: "no database", Permanent: true, RetryAt: now, Parked: true, Running: "nonce",
+		},
+	}
+}
+
+// The tests of the undo cover a new field only once fullRecords sets it.
+func TestUndo_CoversEveryField(t *testing.T) {
+	t.Parallel()
+	full := fullRecords(tenure.NewGroup("orders", "billing"), "0")
+
+	for _, value := range []any{full, full.Checkpoint, full.Checkpoint.Position, full.Checkpoint.State, *full.Attempts} {
+		for field, content := range reflect.ValueOf(value).Fields() {
+			require.True(t, field.Name == "revision" || !content.IsZero(), "set %T.%s in fullRecords", value, field.Name)
+		}
+	}
+}
+
+// randomRecords returns fullRecords with another position, and without some records and fields.
+func randomRecords(random *rand.Rand, group tenure.Group, id string, isJob bool) groups.PartitionRecords {
+	r := fullRecords(group, id)
+	c := &r.Checkpoint
+
+	for _, content := range reflect.ValueOf(&c.State).Elem().Fields() {
+		if random.IntN(2) == 0 {
+			content.SetZero()
+		}
+	}
+
+	// Some of these are placeholders in an event hub, which an import removes from a handwritten line.
+	offsets := []*string{nil, new(""), new("4100"), new("-1"), new("None"), new("a b\n\"\u202e")}
+	numbers := []*int64{nil, new(int64(-1)), new(int64(41)), new(int64(41)), new(int64(1<<60 + 1))}
+	c.Position = c.Position.WithGeneration([]string{"", "g"}[random.IntN(2)])
+	*c = record.WithNullable(*c, numbers[random.IntN(len(numbers))], offsets[random.IntN(len(offsets))])
+
+	if random.IntN(5) == 0 {
+		*c = record.WithNullable(*c, nil, nil)
+	}
+
+	if c.Position.SequenceNumber() != 41 {
+		c.State.Ahead = ""
+	}
+
+	c.State.Finished = c.State.Finished && isJob
+	switch {
+	case c.State.Finished:
+		r.Finished = &groups.Control{}
+	case !isJob, random.IntN(2) == 0:
+		r.Finished = nil
+	}
+
+	if !isJob || random.IntN(2) == 0 {
+		r.Attempts = nil
+	}
+
+	return r
+}
+
+// putRandomGroup stores a group with more partitions than one transaction can change. Partition 0 has every field.
+func (s *seen) putRandomGroup(random *rand.Rand, name string, isJob bool) {
+	s.t.Helper()
+	group, err := tenure.ParseGroup(name)
+	require.NoError(s.t, err)
+
+	keys := record.Keys{Prefix: record.DefaultPrefix}
+	var ids []string
+	var ops []clientv3.Op
+
+	for i := range 70 + random.IntN(70) {
+		id := strconv.Itoa(i)
+		ids = append(ids, id)
+
+		r := randomRecords(random, group, id, isJob)
+		if i == 0 {
+			r = fullRecords(group, id)
+		}
+
+		if record.HasPosition(r.Checkpoint) {
+			value := record.EncodeCheckpoint(r.Checkpoint, "nonce")
+			ops = append(ops, clientv3.OpPut(keys.Key(group, record.KindCheckpoint, id), string(value)))
+		}
+
+		if r.Finished != nil {
+			// A member writes {} for a part that is done.
+			value := strings.Replace(string(record.Encode(r.Finished)), `"reason":""`, "", 1)
+			ops = append(ops, clientv3.OpPut(keys.Control(group, record.ControlFinished, id), value))
+		}
+
+		if r.Attempts != nil {
+			ops = append(ops, clientv3.OpPut(keys.Control(group, record.ControlAttempts, id), string(record.Encode(r.Attempts))))
+		}
+	}
+
+	s.put(keys.Control(group, groups.PartitionList), string(record.Encode(map[string][]string{"partitions": ids})))
+	for some := range slices.Chunk(ops, 100) {
+		_, err := s.client.Txn(s.t.Context()).Then(some...).Commit()
+		require.NoError(s.t, err)
+	}
+}
+
+// Each command changes random groups. Its own output restores them, and so does an earlier export.
+func TestUndo_RestoresRandomGroups(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	seed := rand.Uint64()
+	t.Logf("seed %d", seed)
+	random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // It only picks test data.
+
+	// These are other records to import: from another group, or under the name of the group itself.
+	s.putRandomGroup(random, "local/undo/other", true)
+	foreign := s.succeed("checkpoint export undo/other").stdout
+
+	for i, line := range []string{
+		"checkpoint reset GROUP --all --to earliest",
+		"checkpoint reset GROUP --all --to sequence:5000 --no-offset --generation new --reapply",
+		"checkpoint reset GROUP --all --to offset:x",
+		"checkpoint delete GROUP --all",
+		"checkpoint truncate GROUP 0 --after 19",
+		"checkpoint import GROUP OWN",
+		"checkpoint import GROUP FOREIGN --any-group",
+		"event skip GROUP 0 42",
+		"group delete GROUP",
+	} {
+		group := fmt.Sprintf("%s/undo/%d", []string{"local", "ns.example"}[random.IntN(2)], i)
+		s.putRandomGroup(random, group, random.IntN(3) > 0)
+		before := s.recordsOf(group)
+		exported := s.succeed("checkpoint export " + group).stdout
+
+		own := strings.ReplaceAll(foreign, "local/undo/other", group)
+		change := strings.NewReplacer("GROUP", group, "FOREIGN", fileWith(t, foreign), "OWN", fileWith(t, own)).Replace(line)
+
+		undo := func(lines string) {
+			require.NotEqual(t, before, s.recordsOf(group), change)
+			s.succeed("checkpoint import " + group + " " + fileWith(t, lines))
+
+			switch strings.Fields(line)[0] {
+			case "event":
+				s.succeed("event forget " + group + " 0 42")
+			case "group":
+				// Members list the partitions again.
+				s.put("/tenure/v1/"+group+"/control/partitions", string(record.Encode(before["control/partitions"])))
+			}
+
+			require.Equal(t, before, s.recordsOf(group), change)
+		}
+
+		undo(s.succeed(change).stdout)
+
+		// An export cannot know the partitions that an import adds later.
+		if !strings.Contains(line, "import") {
+			s.succeed(change)
+			undo(exported)
+		}
+	}
+}
+
+// writerFunc is standard output that runs a function.
+type writerFunc func([]byte) (int, error)
+
+func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
+
+// commandTo runs a command line with the given standard output.
+func (s *seen) commandTo(stdout io.Writer, line string) result {
+	var stderr syncBuffer
+	status := run(append(strings.Fields(line), "--endpoints", s.endpoints), stdout, &stderr,
+		func(string) (string, bool) { return "", false })
+
+	return result{status: status, stderr: stderr.String()}
+}
+
+func TestUndo_NothingChangesIfOutputFails(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(ordersCheckpoints+"0", `{"sequence_number":41}`)
+	s.put("/tenure/v1/local/shop/orders/aside/0/7", `{"error":"no database"}`)
+
+	before := s.recordsOf("local/shop/orders")
+	diskIsFull := writerFunc(func([]byte) (int, error) { return 0, io.ErrShortWrite })
+
+	for _, line := range []string{
+		"checkpoint reset shop/orders 0 --to earliest",
+		"checkpoint delete shop/orders 0",
+		"checkpoint truncate shop/orders 0 --after 3",
+		"checkpoint import shop/orders " + fileWith(t, `{"group":"shop/orders","partition":"0","absent":true}`),
+		"event skip shop/orders 0 42",
+		"event forget shop/orders --all",
+		"group delete shop/orders",
+	} {
+		s.commandTo(diskIsFull, line).require(t, exitFailure, "nothing was")
+		require.Equal(t, before, s.recordsOf("local/shop/orders"), line)
+	}
+}
+
+func TestUndo_ReportsCheckpointStoredAfterSnapshot(t *testing.T) {
+	t.Parallel()
+
+	for _, line := range []string{
+		"checkpoint reset orders/billing 1 --to earliest --force", "checkpoint delete orders/billing 1 --force",
+	} {
+		s := see(t)
+
+		// While the command prints checkpoint 7, the owner stores 8.
+		r := s.commandTo(writerFunc(func(p []byte) (int, error) {
+			require.Contains(t, string(p), `"sequence_number":7`)
+			s.put("/tenure/v1/local/orders/billing/checkpoint/1", `{"sequence_number":8}`)
+			return len(p), nil
+		}), line)
+
+		r.require(t, exitOK, "\n"+`{"group":"local/orders/billing","partition":"1","sequence_number":8}`+"\n")
+	}
+}
+
+func TestUndo_PrintsCorruptRecordsRaw(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(ordersCheckpoints+"0", `{"sequence_number":41,"ahead":"?"}`)
+	s.put("/tenure/v1/local/shop/orders/control/attempts/0", `{"count":2}`)
+	s.put("/tenure/v1/local/shop/orders/control/partitions", `{"partitions":["0"]}`)
+
+	// A line that says "absent" would be wrong: its import would make the partition start over.
+	r := s.succeed("checkpoint reset shop/orders 0 --to earliest")
+	require.Empty(t, r.stdout)
+	r.require(t, exitOK, strconv.Quote(`{"sequence_number":41,"ahead":"?"}`), strconv.Quote(`{"count":2}`))
+}
+
+// The call of a running part has not crashed, and must not count as a crash after an import.
+func TestExport_OmitsRunningAttempt(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put("/tenure/v1/local/orders/billing/control/attempts/1", `{"count":3,"running":"nonce"}`)
+
+	require.Contains(t, s.succeed("checkpoint export orders/billing").stdout, `"attempts":{"count":2}`)
+}
+
+func TestCheckpointImport_NamesPartitionsThatFileLacks(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(ordersCheckpoints+"busy", `{"sequence_number":9000}`)
+	before := fileWith(t, s.succeed("checkpoint export shop/orders").stdout)
+
+	// A partition appears after the export, and gets a checkpoint.
+	s.put(ordersCheckpoints+"late", `{"sequence_number":5000}`)
+
+	s.succeed("checkpoint import shop/orders "+before).require(t, exitOK, "keep their checkpoints: late\n")
+}
+
+func TestGroupDelete_ListsWhatImportCannotRestore(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(ordersCheckpoints+"0", `{"sequence_number":41}`)
+	s.put("/tenure/v1/local/shop/orders/control/pause/0", `{"reason":"poisoned"}`)
+	s.put("/tenure/v1/local/shop/orders/aside/0/7", `{"error":"no database"}`)
+
+	r := s.succeed("group delete shop/orders")
+
+	r.require(t, exitOK, `control/pause/0: {"reason":"poisoned"}`, `aside/0/7: {"error":"no database"}`)
+	require.NotContains(t, r.stderr, "checkpoint/0")
+}
+
+func TestEventForget_NeedsAllAndPrintsRecords(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(ordersCheckpoints+"0", `{"sequence_number":41}`)
+	s.put("/tenure/v1/local/shop/orders/aside/0/7", `{"offset":70,"error":"no database"}`)
+
+	s.command("event", "forget", "shop/orders").require(t, exitUsage, "--all")
+	s.command("event", "forget", "shop/orders", "0", "--all").require(t, exitUsage, "--all")
+
+	r := s.succeed("event forget shop/orders --all")
+	require.Contains(t, r.stdout, `{"partition":"0","sequence_number":7,"offset":"70","reason":"no database"`)
+	require.JSONEq(t, "[]", s.succeed("event list shop/orders -o json").stdout)
+}
+
+// Each of these comes from a variable that is not set. None may be taken for a default.
+func TestCommands_RejectEmptyValues(t *testing.T) {
+	t.Parallel()
+
+	for line, words := range map[string]string{
+		"checkpoint reset a/b 0 --to offset:":                 "invalid --to",
+		"checkpoint reset a/b 0 --to sequence:":               "invalid --to",
+		"checkpoint reset a/b 0 --to sequence:4,offset:":      "invalid --to",
+		"checkpoint reset a/b 0 --to sequence:,offset:4":      "invalid --to",
+		"checkpoint reset a/b 0 --to 0001-01-01T00:00:00Z":    "invalid --to",
+		"checkpoint reset a/b 0 --to earliest --generation $": "--generation must not be empty",
+		"checkpoint reset a/b 0 --to earliest --source $":     "--source must not be empty",
+		"checkpoint reset a/b $ --to earliest":                "argument 2 must not be empty",
+		"checkpoint delete a/b $":                             "argument 2 must not be empty",
+		"checkpoint truncate a/b $ --after 1":                 "argument 2 must not be empty",
+		"checkpoint export a/b $":                             "argument 2 must not be empty",
+		"checkpoint import a/b $":                             "argument 2 must not be empty",
+		"checkpoint import a/b file $":                        "argument 3 must not be empty",
+		"checkpoint import a/b " + fileWith(t, "\n"):          "it is empty",
+		"event skip a/b 0 4 --offset $":                       "--offset must not be empty",
+		"event forget a/b 0 $":                                "argument 3 must not be empty",
+	} {
+		args := strings.Split(strings.ReplaceAll(line, "$", ""), " ")
+		command(t, nil, args...).require(t, exitUsage, words)
+	}
+}
