@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -37,7 +38,7 @@ func pauseReason(p *Partition, err error) string {
 	}
 
 	if stale, ok := errors.AsType[*staleResetError](err); ok {
-		to := "offset:" + stale.to.Offset()
+		to := "'offset:" + strings.ReplaceAll(stale.to.Offset(), "'", `'\''`) + "'"
 		if stale.to.HasSequenceNumber() {
 			to = fmt.Sprint("sequence:", stale.to.SequenceNumber())
 		}
