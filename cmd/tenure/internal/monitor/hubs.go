@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
@@ -348,7 +349,7 @@ func (h *Hubs) follow(ctx context.Context) {
 		// Just after the start, the groups may not be loaded yet. Until there is a hub to query, look again soon.
 		pause = time.Second
 		for _, v := range h.groups.All() {
-			if group := v.Snapshot.Group; IsHub(group) && ctx.Err() == nil {
+			if group := v.Snapshot.Group; record.IsHub(group) && ctx.Err() == nil {
 				pause = hubInterval
 				queries.Go(func() error {
 					// query has logged the error.
@@ -392,6 +393,3 @@ func (h *Hubs) close(client Hub) {
 		return client.Close(ctx)
 	})
 }
-
-// IsHub reports whether a group can belong to an event hub.
-func IsHub(group tenure.Group) bool { return group.Namespace != "local" }

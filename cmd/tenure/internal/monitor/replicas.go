@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // scaling holds the parameters of a request to /replicas.
@@ -45,7 +46,7 @@ func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 		return s, err
 	}
 
-	if !IsHub(s.group) {
+	if !record.IsHub(s.group) {
 		return s, fmt.Errorf("loadPerReplica is only for event hubs, and %q is not the group of one: write "+
 			"NAMESPACE/HUB/GROUP with the full namespace", query.Get("group"))
 	}
@@ -95,7 +96,7 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 var errHubFailed = errors.New("the event hub cannot be queried, see the monitor's log")
 
 func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error) {
-	if !IsHub(s.group) {
+	if !record.IsHub(s.group) {
 		return p.neededByOwners(s)
 	}
 
