@@ -92,6 +92,38 @@ func TestLose_EndsRestartDelayButKeepsBackoff(t *testing.T) {
 	})
 }
 
+func TestBackoff_EndsWhenOperatorIntervenes(t *testing.T) {
+	for name, intervene := range map[string]func(*testing.T, *fleet){
+		"reset": func(_ *testing.T, f *fleet) { f.takeAway() },
+		"retry": func(t *testing.T, f *fleet) {
+			require.NoError(t, f.observer.DeleteOwnerships(soon(t), f.mirror.Snapshot().Ownerships["0"]))
+		},
+		"pause and resume": func(t *testing.T, f *fleet) {
+			require.NoError(t, f.observer.Pause(soon(t), f.mirror.Snapshot(), groups.Control{}, "0"))
+			require.NoError(t, f.observer.Resume(soon(t), f.awaitUnowned(), "0"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(t *testing.T, f *fleet) {
+				// The handler has failed so often that its next restart is at least 30 s away. Another member is idle.
+				f.ttl = longTTL
+				calls := f.startFailing(errBroken)
+				f.awaitOwned("a", 1)
+				f.start("b", func(context.Context, *Partition) error { return errBroken }, withoutLog)
+				require.NoError(t, f.observer.SetControl(soon(t), f.group, groups.Cordon, groups.Control{}, "b"))
+
+				for range 8 {
+					<-calls
+				}
+				<-time.After(5 * time.Second)
+
+				intervene(t, f)
+				require.WithinDuration(t, time.Now(), <-calls, time.Second)
+			})
+		})
+	}
+}
+
 func TestRetryAfter_DelaysLaterCallsOfSource(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		// The source works at the start, and then asks for a delay.

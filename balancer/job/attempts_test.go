@@ -218,3 +218,38 @@ func TestRun_WithSlowSourceRetriesNothing(t *testing.T) {
 		require.Equal(t, 3, logins.all()["0"])
 	})
 }
+
+func TestEndDelay_EndsBackoffButInterruptsNoCall(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		// The first attempt fails, and the second is at least half an hour away.
+		attempts := make(chan int, 10)
+		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
+			attempts <- part.Attempt
+			if part.Attempt == 1 {
+				return errBroken
+			}
+
+			return work(ctx, time.Minute)
+		}), maxAttempts(3), func(o *Options) { o.RetryDelay = time.Hour })
+
+		require.Equal(t, 1, <-attempts)
+		waiting := f.await("the part has failed", func(s *groups.Snapshot) bool {
+			return s.Controls.Attempted["0"].Error != ""
+		})
+
+		// An operator ends the backoff. The part keeps its attempts.
+		began := time.Now()
+		ended, err := f.observer.EndDelay(t.Context(), waiting, "0")
+		require.NoError(t, err)
+		require.True(t, ended)
+		require.Equal(t, 2, <-attempts)
+		require.Less(t, time.Since(began), 5*time.Second)
+
+		// A second request finds the call running, and leaves it alone.
+		ended, err = f.observer.EndDelay(t.Context(), waiting, "0")
+		require.NoError(t, err)
+		require.False(t, ended)
+		require.NoError(t, p.result())
+		require.Empty(t, attempts)
+	})
+}

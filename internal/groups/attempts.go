@@ -139,8 +139,8 @@ func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, en
 	return ended, nil
 }
 
-// EndDelay lets a part's next attempt begin now, although its handler has asked for a delay. The part keeps its
-// attempts. EndDelay reports false if the part is not waiting for a delay.
+// EndDelay lets a part's next attempt begin now, although it waits for its backoff or for a delay that its handler has
+// asked for. The part keeps its attempts. EndDelay reports false if the part is not between two attempts.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (ended bool, err error) {
@@ -158,7 +158,7 @@ func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (end
 
 	// A record that is missing or corrupt has no delay.
 	attempts, _ := record.Decode[Attempts](stored.GetValue())
-	if attempts.RetryAt.IsZero() {
+	if attempts == (Attempts{}) || attempts.Running != "" {
 		return false, nil
 	}
 

@@ -28,6 +28,24 @@ import (
 func (s *Store) SetControl(
 	ctx context.Context, group tenure.Group, kind ControlKind, control Control, names ...string,
 ) error {
+	return s.setControl(ctx, group, kind, control, names, always)
+}
+
+// guard returns an operation on one key, possibly under a condition.
+type guard func(clientv3.Op) clientv3.Op
+
+func always(op clientv3.Op) clientv3.Op { return op }
+
+// unlessPutSince skips the operations on records that were put after a snapshot.
+func unlessPutSince(since *Snapshot) guard {
+	return func(op clientv3.Op) clientv3.Op {
+		return clientv3.OpTxn([]clientv3.Cmp{notPutSince(string(op.KeyBytes()), since.Revision)}, []clientv3.Op{op}, nil)
+	}
+}
+
+func (s *Store) setControl(
+	ctx context.Context, group tenure.Group, kind ControlKind, control Control, names []string, guarded guard,
+) error {
 	p := validateControl(group, kind, names)
 	p.At("control")
 	if kind == Pin || kind == Exclude {
@@ -79,7 +97,7 @@ func (s *Store) SetControl(
 			key = s.Keys.Control(group, string(kind), name, excluded)
 		}
 
-		return clientv3.OpPut(key, value, options...)
+		return guarded(clientv3.OpPut(key, value, options...))
 	})
 }
 
@@ -88,6 +106,12 @@ func (s *Store) SetControl(
 //
 // Errors: the same as for [Store.SetControl].
 func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind ControlKind, names ...string) error {
+	return s.removeControl(ctx, group, kind, names, always)
+}
+
+func (s *Store) removeControl(
+	ctx context.Context, group tenure.Group, kind ControlKind, names []string, guarded guard,
+) error {
 	p := validateControl(group, kind, names)
 	if kind == Exclude {
 		p.At("kind").Add("", string(kind), "another kind: exclusions expire")
@@ -104,7 +128,7 @@ func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind Cont
 	defer leave()
 
 	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
-		return clientv3.OpDelete(s.Keys.Control(group, string(kind), name))
+		return guarded(clientv3.OpDelete(s.Keys.Control(group, string(kind), name)))
 	})
 }
 
