@@ -160,7 +160,7 @@ func TestPartitionRetry_EndsDelayOfRunningConsumer(t *testing.T) {
 	// The command succeeds as soon as the delay is stored.
 	require.Eventually(t, func() bool {
 		out, _ := s.command("partition", "retry", group, "0") // It fails until then.
-		return out == "partition 0 is retried\n"
+		return strings.HasSuffix(out, "partition 0 is retried\n")
 	}, awaitTimeout, 100*time.Millisecond)
 
 	s.awaitAll()

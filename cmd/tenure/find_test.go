@@ -32,6 +32,8 @@ func TestCommands_ReportUnknownNames(t *testing.T) {
 		"member uncordon orders/billing pod-4":             {"pod-4"},
 		"member drain orders/billing pod-2 --for 1ms":      {"--for must be at least 1s, not 1ms"},
 		"partition pause orders/billing 12":                {"12"},
+		"partition pause orders/billing":                   {"either partitions or --all"},
+		"partition resume orders/billing 4 --all":          {"either partitions or --all"},
 		"partition resume orders/billing 12":               {"12"},
 		"partition pin orders/billing 1":                   {"--to is missing", "tenure member list local/orders/billing"},
 		"partition pin orders/billing 1 12 --to pod-4":     {`"12"`, `"pod-4"`},

@@ -1,11 +1,15 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
 
-	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 const cordonHelp = `Cordon members, so that they are assigned no more partitions. They keep the partitions that they
@@ -16,33 +20,55 @@ func (a *app) memberCordonCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{sets: true}, &cobra.Command{
 		Use: "cordon GROUP MEMBER...", Short: "Stop members from getting more partitions", Long: cordonHelp,
 		Example: `  tenure member cordon orders/billing pod-1 --reason "node restarts at noon" --for 2h`,
-	}, func(s *operation, members []string) error {
-		return s.change(members, nil, "is cordoned and gets no more partitions", "")
-	})
+	}, (*operation).cordon)
+}
+
+func (s *operation) cordon(members []string) error {
+	if err := control.Check(s.mirror.Snapshot(), "member", members...); err != nil {
+		return err
+	}
+
+	if err := s.set(groups.Cordon, members); err != nil {
+		return err
+	}
+
+	return s.sayEach("member", members, saying("is cordoned and gets no more partitions"))
 }
 
 func (a *app) memberUncordonCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
 		Use: "uncordon GROUP MEMBER...", SuggestFor: []string{"undrain", "resume"}, Short: "Lift a cordon or a drain",
 		Example: "  tenure member uncordon orders/billing pod-1",
-	}, func(s *operation, members []string) error {
-		return s.change(members, nil, "gets partitions again", "was neither cordoned nor drained")
-	})
+	}, (*operation).uncordon)
 }
 
-const drainHelp = `Move all partitions of the given members to other members, and wait until they have moved. Each
-partition's handler finishes first, so no event is repeated. The drain applies to the owner ID and
-survives restarts. It lasts until "tenure member uncordon", or for the duration given by --for.
-
-Exit status 1 means that the members still owned partitions after --timeout. The drain continues
-regardless.`
-
-func (a *app) memberDrainCommand() *cobra.Command {
-	f := operatorFlags{
-		sets: true, until: "they own no partitions", doing: "draining",
-		late: "To cancel the drain: tenure member uncordon",
+func (s *operation) uncordon(members []string) error {
+	before := s.mirror.Snapshot()
+	if err := control.Check(before, "member", members...); err != nil {
+		return err
 	}
 
+	kinds := []groups.ControlKind{groups.Drain, groups.Cordon}
+	for _, kind := range kinds {
+		if err := s.store.RemoveControl(s.bounded, s.group, kind, members...); err != nil {
+			return fmt.Errorf("lift the %s: %w", kind, err)
+		}
+	}
+
+	return s.sayEach("member", members,
+		lifted(before, "gets partitions again", "was neither cordoned nor drained", kinds...))
+}
+
+const drainHelp = `Move all partitions of the given members to other members, and wait until those own them. Each
+partition's handler finishes first, so no event is repeated. A job's part may instead finish, or wait
+for another member's capacity. The drain applies to the owner ID and survives restarts. It lasts
+until "tenure member uncordon", or for the duration given by --for.
+
+Exit status 1 means that after --timeout the members still owned partitions, or that no other member
+had taken them. The drain continues regardless. Repeat the command to wait again.`
+
+func (a *app) memberDrainCommand() *cobra.Command {
+	f := operatorFlags{sets: true, until: "other members own their partitions", doing: "draining", request: "drain"}
 	return a.operatorCommand(&f, &cobra.Command{
 		Use: "drain GROUP MEMBER...", SuggestFor: []string{"evict", "stop", "remove", "delete"},
 		Short: "Move all partitions off members", Long: drainHelp,
@@ -51,11 +77,44 @@ func (a *app) memberDrainCommand() *cobra.Command {
 }
 
 func (s *operation) drain(members []string) error {
-	done := "is drained and gets no partitions"
-	if s.flags.timeout == 0 {
-		done = "is draining"
+	before := s.mirror.Snapshot()
+	if err := control.Check(before, "member", members...); err != nil {
+		return err
 	}
 
-	owned := func(_ string, now tenure.Ownership) bool { return slices.Contains(members, now.OwnerID) }
-	return s.change(members, owned, done, "")
+	if err := s.set(groups.Drain, members); err != nil {
+		return err
+	}
+
+	isTheirs := func(p inspect.Partition) bool {
+		return slices.ContainsFunc([]string{p.OwnerID, p.MovingTo, p.ReservedFor}, func(member string) bool {
+			return slices.Contains(members, member)
+		})
+	}
+
+	// An unowned partition has no record of its last owner. So if the drain began earlier, any partition that is not
+	// reserved for another member may have been theirs.
+	isRepeated := slices.ContainsFunc(members, func(m string) bool { return before.Controls.Has(m, groups.Drain) })
+	wasTheirs := make(map[string]bool)
+	for _, p := range inspect.Partitions(before) {
+		wasTheirs[p.ID] = isTheirs(p) || (isRepeated && p.ReservedFor == "")
+	}
+
+	undo := advice.Run("Start a member that can take the partitions, or undo the drain:", "tenure member uncordon",
+		slices.Concat([]string{s.group.String()}, members)...)
+
+	err := s.await(inspect.PartitionNames(before), func(v *inspect.View, p inspect.Partition) *obstacle {
+		if isTheirs(p) || (wasTheirs[p.ID] && lacksOwner(v, p)) {
+			// A plan from before the drain may have given them another partition.
+			wasTheirs[p.ID] = true
+			return whyNotMoved(v, p, undo)
+		}
+
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	return s.sayEach("member", members, s.outcome("is drained and gets no partitions", "is draining"))
 }

@@ -7,14 +7,12 @@ import (
 	"os"
 	"os/user"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -29,11 +27,12 @@ type operatorFlags struct {
 	timeout time.Duration
 	to      string
 	force   bool
+	all     bool
 
-	sets  bool   // the command sets a control, which takes --reason and --for
-	until string // what --timeout waits for; "" if the command does not wait
-	doing string // the verb in progress messages
-	late  string // advice to print after a timeout
+	sets    bool   // the command sets a control, which takes --reason and --for
+	until   string // what --timeout waits for; "" if the command does not wait
+	doing   string // the verb in progress messages
+	request string // the noun for what the command has asked for
 }
 
 func (f *operatorFlags) define(command *cobra.Command) {
@@ -75,9 +74,7 @@ func operator() string {
 type operation struct {
 	*groupScope
 
-	flags  *operatorFlags
-	action string // the command's name
-	what   string // "member" or "partition"
+	flags *operatorFlags
 }
 
 // operatorCommand returns a command that controls members or partitions.
@@ -87,77 +84,65 @@ func (a *app) operatorCommand(
 	f.define(command)
 	command.RunE = func(command *cobra.Command, args []string) error {
 		return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
-			what := strings.ToLower(nextArgument(command, 1))
-			op := &operation{groupScope: s, flags: f, action: command.Name(), what: what}
-
-			return work(op, slices.Compact(args[1:]))
+			return work(&operation{groupScope: s, flags: f}, slices.Compact(args[1:]))
 		})
 	}
 
 	return command
 }
 
-// apply makes the change that the command is named after. now is the state that the operator saw.
-func (s *operation) apply(now *groups.Snapshot, names []string) error {
-	change := control.Change{
-		Action: s.action, Names: names, Force: s.flags.force,
-		Control: groups.Control{Reason: s.flags.reason, SetBy: operator(), OwnerID: s.flags.to},
-	}
-
+// control returns the control that the flags describe.
+func (s *operation) control() groups.Control {
+	c := groups.Control{Reason: s.flags.reason, SetBy: operator(), OwnerID: s.flags.to}
 	if s.flags.lasts > 0 {
-		change.ExpiresAt = time.Now().Add(s.flags.lasts)
+		c.ExpiresAt = time.Now().Add(s.flags.lasts)
 	}
 
-	return change.Apply(s.bounded, s.store, now)
+	return c
 }
 
-// change applies the change, waits until left matches no partition, and prints result for each name. A command that
-// removes controls prints otherwise instead for the members or partitions that had none.
-func (s *operation) change(names []string, left remaining, result, otherwise string) error {
-	before := s.mirror.Snapshot()
-	if err := s.apply(before, names); err != nil {
-		return err
+// set sets a control on members or partitions.
+func (s *operation) set(kind groups.ControlKind, names []string) error {
+	if err := s.store.SetControl(s.bounded, s.group, kind, s.control(), names...); err != nil {
+		return fmt.Errorf("set the %s: %w", kind, err)
 	}
 
-	if err := s.await(names, left); err != nil {
-		return err
-	}
-
-	return s.sayEach(names, func(name string) string {
-		if otherwise == "" || before.Controls.Has(name, control.Kinds(s.action)...) {
-			return result
-		}
-
-		return otherwise
-	})
+	return nil
 }
 
-// remaining reports whether a change has yet to take effect for a partition, given its ownership, which may be zero.
-type remaining func(id string, now tenure.Ownership) bool
+// obstacle is why a partition is not in the state that a command has requested.
+type obstacle struct {
+	what    string // continues "partition 7"
+	do      advice.Advice
+	isFinal bool // waiting is pointless, because only an operator can remove it
+}
 
-// await waits until left matches none of the named partitions or, for a member command, none of the group's partitions.
-// It prints the remaining count whenever it changes.
-func (s *operation) await(names []string, left remaining) error {
+// goal returns nil if a partition is in the requested state.
+type goal func(*inspect.View, inspect.Partition) *obstacle
+
+// await waits until the given partitions have reached the goal, and prints its progress. It fails after the timeout,
+// or as soon as an obstacle is final. With --timeout 0, it returns immediately.
+func (s *operation) await(ids []string, check goal) error {
 	if s.flags.timeout == 0 {
 		return nil
 	}
 
 	timeout := time.After(s.flags.timeout)
-	printed := -1
+	var printed string
 	for {
 		snapshot := s.mirror.Snapshot()
-		if s.what == "member" {
-			names = inspect.PartitionNames(snapshot)
-		}
-
-		now := filterPartitions(snapshot, names, left)
-		if len(now) == 0 {
+		left, why := obstacles(inspect.New(snapshot), ids, check)
+		if why == nil {
 			return nil
 		}
 
-		if len(now) != printed {
-			printed = len(now)
-			if err := s.sayf("%s: %d left (%s)", s.flags.doing, printed, inspect.Some(now, 8)); err != nil {
+		if why.isFinal {
+			return s.notReached(why.what, why.do)
+		}
+
+		if progress := fmt.Sprintf("%d left (%s): %s", len(left), inspect.Some(left, 8), why.what); progress != printed {
+			printed = progress
+			if err := s.sayf("%s: %s", s.flags.doing, progress); err != nil {
 				return err
 			}
 		}
@@ -171,12 +156,8 @@ func (s *operation) await(names []string, left remaining) error {
 				return err
 			}
 
-			return &problem.Error{
-				What: fmt.Sprintf("after %v, the command is still %s: %s", s.flags.timeout, s.flags.doing, inspect.Some(now, 8)),
-				Do: advice.Text("The change continues. To see the reasons: tenure partition list " + advice.Quoted(s.group.String()) +
-					" -o wide\n  " + s.flags.late +
-					"\n  SDK clients ignore controls. Stop them, or use tenure partition release --force"),
-			}
+			return s.notReached(fmt.Sprintf("after %v, the command is still %s: %s; %s",
+				s.flags.timeout, s.flags.doing, inspect.Some(left, 8), why.what), why.do)
 		case <-snapshot.Changed():
 			if err := s.mirror.Err(); err != nil {
 				return fmt.Errorf("follow the group: %w", err)
@@ -185,14 +166,107 @@ func (s *operation) await(names []string, left remaining) error {
 	}
 }
 
+// obstacles returns the given partitions that have not reached the goal, and the obstacle to report, which names its
+// partition: a final one if there is any, and otherwise the first.
+func obstacles(v *inspect.View, ids []string, check goal) (left []string, why *obstacle) {
+	partitions := partitionsByID(v)
+	for _, id := range ids {
+		// A partition that has neither a record nor an entry in the list is gone, and needs nothing.
+		p, exists := partitions[id]
+		if !exists {
+			continue
+		}
+
+		if found := check(v, p); found != nil {
+			found.what = "partition " + id + " " + found.what
+			if found.isFinal {
+				return []string{id}, found
+			}
+
+			left = append(left, id)
+			why = cmp.Or(why, found)
+		}
+	}
+
+	return left, why
+}
+
+func partitionsByID(v *inspect.View) map[string]inspect.Partition {
+	return lists.KeyBy(v.Partitions, func(p inspect.Partition) string { return p.ID })
+}
+
+func (s *operation) notReached(what string, do advice.Advice) error {
+	return &problem.Error{What: what + ". The " + s.flags.request + " was not undone", Do: do}
+}
+
+// whyNotMoved explains why a partition has not left its owner, or has not arrived at the next one. unplanned is the
+// advice for a move that the planner has not even begun.
+func whyNotMoved(v *inspect.View, p inspect.Partition, unplanned advice.Advice) *obstacle {
+	s := v.Snapshot
+	group := s.Group.String()
+	_, staysAssigned := slices.BinarySearch(s.Assignments[p.OwnerID].Partitions, p.ID)
+
+	switch {
+	case isReadByClient(s, p):
+		return &obstacle{what: "is read by an SDK client, which ignores controls", do: advice.Text("Stop that client.")}
+	case staysAssigned:
+		return &obstacle{what: "is still assigned to " + p.OwnerID, do: unplanned}
+	case p.OwnerID != "":
+		return &obstacle{
+			what: "is still owned by " + p.OwnerID + ", whose handler has not finished",
+			do: advice.Run("If the handler is stuck, delete its ownership. The events since its last checkpoint are "+
+				"then repeated:", "tenure partition release", group, p.ID, "--force"),
+		}
+	case p.MovingTo != "":
+		return &obstacle{
+			what: "is unowned: " + p.MovingTo + " has not claimed it yet",
+			do:   advice.Text("The log of " + p.MovingTo + " shows why."),
+		}
+	case p.ReservedFor != "" && len(s.Members) > 0:
+		return &obstacle{
+			what: "is reserved for " + p.ReservedFor + ", which is away",
+			do:   advice.Run("If that member will not return:", "tenure member drain", group, p.ReservedFor),
+		}
+	}
+
+	return &obstacle{what: "is unowned: " + cmp.Or(p.Listed, v.WhyUnassigned()), do: unplanned}
+}
+
+// isReadByClient reports whether a program that is not a member reads a partition.
+func isReadByClient(s *groups.Snapshot, p inspect.Partition) bool {
+	_, isMember := s.Members[p.OwnerID]
+	return (p.OwnerID != "" && !isMember) || p.Condition.State == inspect.Unclaimed
+}
+
+// lacksOwner reports whether a partition is unowned although it needs an owner now.
+func lacksOwner(v *inspect.View, p inspect.Partition) bool {
+	s := v.Snapshot
+	if p.OwnerID != "" || p.Condition.HasEnded() || s.Controls.Has(p.ID, groups.Pause) {
+		return false
+	}
+
+	// A job may have far more parts than capacity, so a part can wait for hours. That is its normal state, as long as
+	// some member will take it in the end.
+	waitsForCapacity := s.IsJob() && p.MovingTo == "" && p.ReservedFor == ""
+	return !waitsForCapacity || !slices.ContainsFunc(v.Members, func(m inspect.MemberView) bool {
+		return m.State == inspect.Working && len(m.Controls) == 0
+	})
+}
+
+// seeMembers is the advice for a partition that no member takes.
+func (s *operation) seeMembers() advice.Advice {
+	return advice.Run("It needs a member that accepts partitions, and a planner. To see the members:",
+		"tenure member list", s.group.String())
+}
+
 func (a *app) sayf(format string, values ...any) error {
 	return a.print(screen.Printable(fmt.Sprintf(format, values...)) + "\n")
 }
 
-// sayEach prints a line for each member or partition.
-func (s *operation) sayEach(names []string, result func(name string) string) error {
+// sayEach prints a line for each name. noun is "member" or "partition".
+func (s *operation) sayEach(noun string, names []string, result func(name string) string) error {
 	for _, name := range names {
-		if err := s.sayf("%s %s %s", s.what, name, result(name)); err != nil {
+		if err := s.sayf("%s %s %s", noun, name, result(name)); err != nil {
 			return err
 		}
 	}
@@ -200,13 +274,33 @@ func (s *operation) sayEach(names []string, result func(name string) string) err
 	return nil
 }
 
+// outcome returns the result to print after await. A command that has not waited knows only what it has requested.
+func (s *operation) outcome(reached, requested string) func(string) string {
+	if s.flags.timeout == 0 {
+		reached = requested
+	}
+
+	return saying(reached)
+}
+
+// saying returns the same result for each name.
+func saying(result string) func(string) string { return func(string) string { return result } }
+
+// lifted returns the result of removing controls: had for the names that had one before, and otherwise hadNone.
+func lifted(before *groups.Snapshot, had, hadNone string, kinds ...groups.ControlKind) func(string) string {
+	return func(name string) string {
+		if before.Controls.Has(name, kinds...) {
+			return had
+		}
+
+		return hadNone
+	}
+}
+
 // filterPartitions returns the partitions for which matches returns true.
-func filterPartitions(s *groups.Snapshot, ids []string, matches remaining) []string {
+func filterPartitions(s *groups.Snapshot, ids []string, matches func(string, tenure.Ownership) bool) []string {
 	return lists.Filter(ids, func(id string) bool { return matches(id, s.Ownerships[id]) })
 }
 
 // isOwned reports whether a partition has an owner.
 func isOwned(_ string, now tenure.Ownership) bool { return now.OwnerID != "" }
-
-// ownerLabel returns owner for display, or [inspect.Unowned] if it is empty.
-func ownerLabel(owner string) string { return cmp.Or(owner, inspect.Unowned) }

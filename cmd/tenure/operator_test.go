@@ -19,6 +19,34 @@ func (f *fleet) operate(args string) result {
 	return command(f.t, nil, append(strings.Fields(args), "--endpoints", f.endpoints)...)
 }
 
+// startOperator starts an operator command, whose progress the test can follow.
+func (f *fleet) startOperator(args string) *runner {
+	f.t.Helper()
+	return f.start(strings.Fields(args)...)
+}
+
+// operate runs an operator command.
+func (s *seen) operate(args string) result {
+	s.t.Helper()
+	return s.command(strings.Fields(args)...)
+}
+
+// billingKeys is the prefix of the keys of the group orders/billing.
+const billingKeys = "/tenure/v1/local/orders/billing/"
+
+// stored returns the value of a key, or "" if there is none.
+func (s *seen) stored(key string) string {
+	s.t.Helper()
+
+	response, err := s.client.Get(s.t.Context(), key)
+	require.NoError(s.t, err)
+	if len(response.Kvs) == 0 {
+		return ""
+	}
+
+	return string(response.Kvs[0].Value)
+}
+
 // owners returns the owner of each partition.
 func (f *fleet) owners() map[string]string {
 	f.t.Helper()
@@ -65,7 +93,7 @@ func TestCommands_ControlRunningFleet(t *testing.T) {
 	require.Contains(t, r.stdout, "  drained  maintenance")
 	requireReason := func(reason string) {
 		t.Helper()
-		require.Eventually(t, func() bool { // Commands wait for owners to release partitions, not for the next ones.
+		require.Eventually(t, func() bool {
 			// On a busy machine the planner may lose its short lease. Its successor does not know the reason.
 			replaced := slices.ContainsFunc(runners, func(r *runner) bool {
 				return strings.Contains(r.stderr.String(), "no longer planner")

@@ -3,7 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -129,9 +129,10 @@ const removeHelp = `Remove partitions that no longer exist in the stream from th
 add to this list. The command is optional: partitions that no longer exist in the stream have no
 owner either way.
 
-First change the members' source (--partitions for "tenure run"), or they will add the partitions
-back. The command refuses to remove owned partitions. Checkpoints are kept in case the partitions
-return. Use "tenure checkpoint delete" to delete them.`
+First change the members' source (--partitions for "tenure run"), or stop all processes of a job.
+The command refuses partitions that a running member lists, because it would add them back, and
+those that have an owner. Checkpoints are kept in case the partitions return. Use
+"tenure checkpoint delete" to delete them.`
 
 func (a *app) partitionRemoveCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
@@ -141,32 +142,67 @@ func (a *app) partitionRemoveCommand() *cobra.Command {
 }
 
 func (s *operation) removePartitions(partitions []string) error {
-	if err := control.Check(s.mirror.Snapshot(), "partition", partitions...); err != nil {
+	before := s.mirror.Snapshot()
+	if err := checkRemovable(before, partitions); err != nil {
 		return err
 	}
 
 	switch err := s.store.RemovePartitions(s.bounded, s.group, partitions); {
 	case errors.Is(err, groups.ErrOwned):
-		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("Pause them first: tenure partition pause " +
-			advice.Quoted(s.group.String()) + " PARTITION...")}
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("Repeat the command when they are " +
+			"unowned. A member releases them once their handlers have finished, and an SDK client must be stopped.")}
 	case err != nil:
 		return fmt.Errorf("remove partitions: %w", err)
 	}
 
-	// The operator may have paused the partitions to remove them. If they come back later, they must not be paused.
-	err := s.store.RemoveControl(s.bounded, s.group, groups.Pause, partitions...)
-	if err != nil {
+	// Tables show a partition as long as it is paused.
+	if err := s.store.Resume(s.bounded, before, partitions...); err != nil {
 		return fmt.Errorf("resume the partitions: %w", err)
 	}
 
-	if err := s.sayEach(partitions, func(string) string { return "is removed from the group" }); err != nil {
+	if err := s.sayEach("partition", partitions, saying("is removed from the group")); err != nil {
 		return err
 	}
 
-	checkpoints := s.mirror.Snapshot().Checkpoints
-	if kept := lists.Filter(partitions, func(id string) bool { return checkpoints[id].PartitionID != "" }); len(kept) > 0 {
-		return s.sayf("Tables show partitions while they have checkpoints. To delete these: tenure checkpoint delete %v %s",
-			s.group, strings.Join(kept, " "))
+	kept := lists.Filter(partitions, func(id string) bool { return before.Checkpoints[id].PartitionID != "" })
+	if len(kept) == 0 {
+		return nil
+	}
+
+	next := advice.Run("Tables show partitions while they have checkpoints. To delete these:", "tenure checkpoint delete",
+		slices.Concat([]string{s.group.String()}, kept)...)
+
+	return errors.Join(s.sayf("%s", next.Text), s.sayf("  %s", next.Command))
+}
+
+// checkRemovable returns an error if a removal of partitions would not last, or would lift an owner's pause.
+func checkRemovable(now *groups.Snapshot, partitions []string) error {
+	if err := control.Check(now, "partition", partitions...); err != nil {
+		return err
+	}
+
+	members := inspect.Sorted(now.Members)
+	for _, id := range partitions {
+		// A member reports what it lacks only of the group's list. A member of a job lacks nothing.
+		_, isInList := slices.BinarySearch(now.Controls.Partitions, id)
+		listedBy := lists.Filter(members, func(m string) bool {
+			_, lacks := slices.BinarySearch(now.Members[m].Lacks, id)
+			return isInList && !lacks
+		})
+
+		switch {
+		case len(listedBy) > 0:
+			return &problem.Error{
+				What: fmt.Sprintf("nothing was changed: partition %s is still listed by %s", id, inspect.Some(listedBy, 8)),
+				Do:   advice.Text("First remove it from the source of these members. For a job, stop all its processes."),
+			}
+		case now.Controls.Paused[id].Failed:
+			// If the partition came back with its checkpoint and without the pause, events would be missed.
+			return &problem.Error{
+				What: "nothing was changed: partition " + id + " was paused by its owner",
+				Do:   seePause(now.Group.String(), id),
+			}
+		}
 	}
 
 	return nil

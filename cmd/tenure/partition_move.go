@@ -1,25 +1,30 @@
 package main
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const pinHelp = `Move partitions to a member, and wait until they have moved. They stay there as long as that member
-is running, accepts partitions and is not full. Otherwise they go to other members. The pin lasts
-until "tenure partition unpin", or for the duration given by --for.`
+const pinHelp = `Move partitions to a member, and wait until it owns them, or until a job's parts are done. They stay
+there as long as that member is running, accepts partitions and is not full. Otherwise they go to
+other members. The pin lasts until "tenure partition unpin", or for the duration given by --for,
+even if the command fails because they have not moved.`
 
 func (a *app) partitionPinCommand() *cobra.Command {
-	f := operatorFlags{
-		sets: true, until: "it owns them", doing: "pinning",
-		late: "A member gets no partitions while it is full, cordoned or draining. See: tenure member show",
-	}
-
+	f := operatorFlags{sets: true, until: "it owns them", doing: "pinning", request: "pin"}
 	command := a.operatorCommand(&f, &cobra.Command{
 		Use: "pin GROUP PARTITION... --to MEMBER", SuggestFor: []string{"move", "assign"},
 		Short: "Move partitions to a member and keep them there", Long: pinHelp,
@@ -32,56 +37,246 @@ func (a *app) partitionPinCommand() *cobra.Command {
 
 func (s *operation) pin(partitions []string) error {
 	if s.flags.to == "" {
-		return problem.Misuse("--to is missing: specify the member that should own the partitions",
-			"See: tenure member list "+advice.Quoted(s.group.String()))
+		return problem.MisuseWith("--to is missing: specify the member that should own the partitions",
+			advice.Run("To list the members:", "tenure member list", s.group.String()))
 	}
 
-	return s.change(partitions, func(_ string, now tenure.Ownership) bool { return now.OwnerID != s.flags.to },
-		"is pinned to "+s.flags.to, "")
+	before := s.mirror.Snapshot()
+	err := errors.Join(control.Check(before, "member", s.flags.to), control.Check(before, "partition", partitions...))
+	if err != nil {
+		return err
+	}
+
+	if err := s.set(groups.Pin, partitions); err != nil {
+		return err
+	}
+
+	if err := s.await(partitions, s.whyNotPinned); err != nil {
+		return err
+	}
+
+	return s.sayEach("partition", partitions, s.outcome("is pinned to "+s.flags.to, "was asked to move to "+s.flags.to))
+}
+
+// whyNotPinned is the goal of pin.
+func (s *operation) whyNotPinned(v *inspect.View, p inspect.Partition) *obstacle {
+	to := s.flags.to
+	group := s.group.String()
+	drain, isDrained := v.Snapshot.Controls.Drained[to]
+	cordon, isCordoned := v.Snapshot.Controls.Cordoned[to]
+
+	isBlocked := func(state string, by groups.Control) *obstacle {
+		return &obstacle{
+			what:    "cannot move to " + to + ", which is " + state,
+			do:      advice.Run("To let that member get partitions again:", "tenure member uncordon", group, to),
+			isFinal: by.ExpiresAt.IsZero(),
+		}
+	}
+
+	switch stopped := whyStopped(v, p); {
+	case p.Condition.State == inspect.Finished:
+		return nil
+	case stopped != nil:
+		return stopped
+	case p.Condition.State == inspect.Failed:
+		return &obstacle{
+			what: "has failed permanently", do: advice.Run("To retry it:", "tenure partition retry", group, p.ID),
+			isFinal: true,
+		}
+	case isDrained:
+		return isBlocked("drained", drain)
+	case p.OwnerID == to && p.MovingTo == "":
+		// Even a cordoned member keeps what is pinned to it.
+		return nil
+	case isCordoned && p.OwnerID != to && p.MovingTo != to:
+		return isBlocked("cordoned", cordon)
+	}
+
+	return whyNotMoved(v, p, advice.Run("A member gets no partition while it is away, full or failing its check, or "+
+		"for a minute after the partition was released from it. To see its state:", "tenure member show", group, to))
+}
+
+// whyStopped returns the obstacle for a partition that no member may run because it is paused or removed, or nil.
+func whyStopped(v *inspect.View, p inspect.Partition) *obstacle {
+	group := v.Snapshot.Group.String()
+
+	switch pause, isPaused := v.Snapshot.Controls.Paused[p.ID]; {
+	case p.Condition.State == inspect.Removed:
+		return &obstacle{
+			what: "is no longer in the stream", do: advice.Text("Start a member whose source lists it."), isFinal: true,
+		}
+	case pause.Failed:
+		return &obstacle{what: "was paused by its owner", do: seePause(group, p.ID), isFinal: true}
+	case isPaused:
+		return &obstacle{
+			what: "is paused", do: advice.Run("To resume it:", "tenure partition resume", group, p.ID),
+			isFinal: pause.ExpiresAt.IsZero(),
+		}
+	}
+
+	return nil
+}
+
+// seePause is the advice for a partition that its owner has paused.
+func seePause(group, partition string) advice.Advice {
+	return advice.Run("Events may be missed or applied twice unless you do what the reason says before you resume it:",
+		"tenure partition show", group, partition)
 }
 
 func (a *app) partitionUnpinCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
 		Use: "unpin GROUP PARTITION...", Short: "Remove a pin", Example: "  tenure partition unpin orders/billing 7 12",
-	}, func(s *operation, partitions []string) error {
-		return s.change(partitions, nil, "is no longer pinned", "was not pinned")
-	})
+	}, (*operation).unpin)
 }
 
-// stuckHandler is the advice for owners that do not release their partitions.
-const stuckHandler = "If a handler is stuck, delete its ownership: tenure partition release --force"
+func (s *operation) unpin(partitions []string) error {
+	before := s.mirror.Snapshot()
+	if err := control.Check(before, "partition", partitions...); err != nil {
+		return err
+	}
+
+	if err := s.store.RemoveControl(s.bounded, s.group, groups.Pin, partitions...); err != nil {
+		return fmt.Errorf("lift the pin: %w", err)
+	}
+
+	return s.sayEach("partition", partitions, lifted(before, "is no longer pinned", "was not pinned", groups.Pin))
+}
 
 const pauseHelp = `Pause partitions, and wait until no member owns them. Their handlers finish first. The pause lasts
-until "tenure partition resume", or for the duration given by --for.`
+until "tenure partition resume", or for the duration given by --for. SDK clients ignore it.
+
+A pause that a partition's owner has set is never replaced. With --all, neither is any other pause
+that does not expire.`
 
 func (a *app) partitionPauseCommand() *cobra.Command {
-	f := operatorFlags{sets: true, until: "no member owns them", doing: "pausing", late: stuckHandler}
-	return a.operatorCommand(&f, &cobra.Command{
-		Use: "pause GROUP PARTITION...", SuggestFor: []string{"stop"},
+	f := operatorFlags{sets: true, until: "no member owns them", doing: "pausing", request: "pause"}
+	return a.pauseOrResumeCommand(&f, &cobra.Command{
+		Use: "pause GROUP [PARTITION...]", SuggestFor: []string{"stop"},
 		Short: "Stop the handlers of partitions", Long: pauseHelp,
-		Example: `  tenure partition pause orders/billing 7 --reason "poisoned event at 812"`,
-	}, func(s *operation, partitions []string) error { return s.change(partitions, isOwned, "is paused", "") })
+		Example: `  tenure partition pause orders/billing 7 --reason "poisoned event at 812"` + "\n" +
+			"  tenure partition pause orders/billing --all",
+	}, (*operation).pause)
 }
 
-func (a *app) partitionResumeCommand() *cobra.Command {
-	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
-		Use: "resume GROUP PARTITION...", SuggestFor: []string{"unpause", "start"},
-		Short: "Resume paused partitions", Example: "  tenure partition resume orders/billing 7",
-	}, func(s *operation, partitions []string) error {
-		return s.change(partitions, nil, "is no longer paused", "was not paused")
+// pauseOrResumeCommand returns a command that takes either partitions or --all.
+func (a *app) pauseOrResumeCommand(
+	f *operatorFlags, command *cobra.Command, work func(s *operation, before *groups.Snapshot, named []string) error,
+) *cobra.Command {
+	command.Flags().BoolVar(&f.all, "all", false, "all partitions of the group")
+
+	return a.operatorCommand(f, command, func(s *operation, named []string) error {
+		if f.all == (len(named) > 0) {
+			return problem.MisuseWith("specify either partitions or --all",
+				advice.Run("To list the partitions:", "tenure partition list", s.group.String()))
+		}
+
+		before := s.mirror.Snapshot()
+		if err := control.Check(before, "partition", named...); err != nil {
+			return err
+		}
+
+		return work(s, before, named)
 	})
 }
+
+func (s *operation) pause(before *groups.Snapshot, partitions []string) error {
+	if s.flags.all {
+		partitions = streamPartitions(before)
+	}
+
+	// An owner's pause holds what "tenure checkpoint truncate" needs, and must not expire. And a pause of the whole
+	// group must not end one that an operator has set for a particular partition.
+	keepsPause := func(id string) bool {
+		pause, isPaused := before.Controls.Paused[id]
+		isLasting := isPaused && pause.ExpiresAt.IsZero()
+		return pause.Failed || (s.flags.all && isLasting)
+	}
+
+	if err := s.store.Pause(s.bounded, before, s.control(),
+		slices.DeleteFunc(slices.Clone(partitions), keepsPause)...); err != nil {
+		return fmt.Errorf("set the pause: %w", err)
+	}
+
+	err := s.await(partitions, func(v *inspect.View, p inspect.Partition) *obstacle {
+		// A partition that is between two owners is unowned too, but the next one is about to start its handler.
+		isClients := isReadByClient(v.Snapshot, p)
+		if p.OwnerID == "" && p.MovingTo == "" && !isClients {
+			return nil
+		}
+
+		why := whyNotMoved(v, p, advice.Run("The planner has not acted. To see which member it is:", "tenure group show",
+			s.group.String()))
+		why.isFinal = isClients
+
+		return why
+	})
+	if err != nil {
+		return err
+	}
+
+	return s.sayEach("partition", partitions, func(id string) string {
+		if keepsPause(id) {
+			return "keeps its earlier pause"
+		}
+
+		return s.outcome("is paused", "was asked to pause")(id)
+	})
+}
+
+const resumeHelp = `Resume paused partitions. The command does not wait until members own them.
+
+--all lifts every pause that an operator has set. If an owner has paused its partition, for example
+because the stream was truncated, that pause stays and the exit status is 1. Do what its reason says,
+and resume the partition by its name.`
+
+func (a *app) partitionResumeCommand() *cobra.Command {
+	return a.pauseOrResumeCommand(&operatorFlags{}, &cobra.Command{
+		Use: "resume GROUP [PARTITION...]", SuggestFor: []string{"unpause", "start"},
+		Short: "Resume paused partitions", Long: resumeHelp,
+		Example: "  tenure partition resume orders/billing 7\n  tenure partition resume orders/billing --all",
+	}, (*operation).resume)
+}
+
+func (s *operation) resume(before *groups.Snapshot, partitions []string) error {
+	var kept []string
+	if s.flags.all {
+		isByOwner := func(id string) bool { return before.Controls.Paused[id].Failed }
+		partitions = inspect.PartitionNames(before)
+		kept = lists.Filter(partitions, isByOwner)
+		partitions = slices.DeleteFunc(partitions, isByOwner)
+	}
+
+	if err := s.store.Resume(s.bounded, before, partitions...); err != nil {
+		return fmt.Errorf("lift the pause: %w", err)
+	}
+
+	err := s.sayEach("partition", partitions, lifted(before, "is no longer paused", "was not paused", groups.Pause))
+	if err != nil || len(kept) == 0 {
+		return err
+	}
+
+	return &problem.Error{
+		What: "these stay paused, because their owners have paused them: " + inspect.Some(kept, 8),
+		Do:   seePause(s.group.String(), kept[0]),
+	}
+}
+
+// releaseExclusion is how long the former owner of a released partition is excluded from it.
+const releaseExclusion = time.Minute
 
 const releaseHelp = `Move partitions from their owners to other members. The former owner is excluded for a minute: it
 gets the partition back only if no other member can take it.
 
 The handler finishes first, so no event is repeated. The command waits until another member owns the
-partition. With --force, it deletes the ownership immediately. Use --force if the handler is stuck
-or the owner is an SDK client. etcd then rejects the former owner's checkpoints, and the next owner
-repeats the events after the last stored checkpoint.`
+partition, unless it needs no owner: it is paused or removed, or it is a job's part that has ended
+or waits for capacity.
+
+With --force, it deletes the ownership immediately. Use --force if the handler is stuck or the owner
+is an SDK client. etcd then rejects the former owner's checkpoints, and the next owner repeats the
+events after the last stored checkpoint.`
 
 func (a *app) partitionReleaseCommand() *cobra.Command {
-	f := operatorFlags{until: "other members own them", doing: "releasing", late: stuckHandler}
+	f := operatorFlags{until: "other members own them", doing: "releasing", request: "release"}
 	command := a.operatorCommand(&f, &cobra.Command{
 		Use: "release GROUP PARTITION...", SuggestFor: []string{"move", "restart", "evict"},
 		Short: "Move partitions away from their owners", Long: releaseHelp,
@@ -95,47 +290,105 @@ func (a *app) partitionReleaseCommand() *cobra.Command {
 }
 
 func (s *operation) release(partitions []string) error {
-	snapshot := s.mirror.Snapshot()
-	owned := filterPartitions(snapshot, partitions, isOwned)
-	if err := s.apply(snapshot, partitions); err != nil {
+	before := s.mirror.Snapshot()
+	if err := control.Check(before, "partition", partitions...); err != nil {
 		return err
 	}
 
-	err := s.await(owned, func(id string, now tenure.Ownership) bool {
-		before := snapshot.Ownerships[id]
-		notClaimedAgain := now.OwnerID == "" || now.ETag == before.ETag
+	owned := filterPartitions(before, partitions, isOwned)
+	if err := s.checkReleasable(before, owned); err != nil {
+		return err
+	}
 
+	if err := s.exclude(lists.Map(owned, func(id string) tenure.Ownership { return before.Ownerships[id] })); err != nil {
+		return fmt.Errorf("release the partitions: %w", err)
+	}
+
+	err := s.await(partitions, func(v *inspect.View, p inspect.Partition) *obstacle {
 		// Without --force, the partition has to reach another member. With it, any new claim will do.
-		stillWithOwner := !s.flags.force && now.OwnerID == before.OwnerID
+		was := before.Ownerships[p.ID]
+		isClaimedAgain := s.flags.force && v.Snapshot.Ownerships[p.ID].ETag != was.ETag
+		hasStayed := p.OwnerID != "" && p.OwnerID == was.OwnerID && !isClaimedAgain
 
-		return notClaimedAgain || stillWithOwner
+		if hasStayed || lacksOwner(v, p) {
+			return whyNotMoved(v, p, s.seeMembers())
+		}
+
+		return nil
 	})
 	if err != nil {
 		return err
 	}
 
-	after := s.mirror.Snapshot()
+	after := partitionsByID(inspect.New(s.mirror.Snapshot()))
 	for _, id := range partitions {
-		from := ownerLabel(snapshot.Ownerships[id].OwnerID)
-		to := ownerLabel(after.Ownerships[id].OwnerID)
-		text := from + " -> " + to
-		switch {
-		case !slices.Contains(owned, id):
-			text = "it had no owner"
-		case s.flags.timeout == 0:
-			text = from + " was asked to release it"
-			if s.flags.force {
-				text = "the ownership of " + from + " was deleted"
-			}
-		case from == to:
-			// The others are excluded, too, or do not accept partitions.
-			text = to + " owns it again"
-		}
-
-		if err := s.sayf("partition %s: %s", id, text); err != nil {
+		if err := s.sayf("partition %s: %s", id, s.released(before.Ownerships[id].OwnerID, after[id])); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// checkReleasable returns an error if a graceful release of owned partitions is impossible. It needs an owner that
+// obeys the exclusion, and another member to take over.
+func (s *operation) checkReleasable(now *groups.Snapshot, owned []string) error {
+	clients := filterPartitions(now, owned, func(_ string, o tenure.Ownership) bool {
+		_, isMember := now.Members[o.OwnerID]
+		return !isMember
+	})
+
+	byForce := slices.Concat([]string{s.group.String()}, owned, []string{"--force"})
+
+	switch {
+	case s.flags.force || len(owned) == 0:
+	case len(clients) > 0:
+		return problem.MisuseWith("an SDK client owns these, and ignores controls: "+inspect.Some(clients, 8),
+			advice.Run("Stop the client, or delete the ownerships:", "tenure partition release", byForce...))
+	case len(now.Members) < 2:
+		return &problem.Error{
+			What: "there is no other member that could own them",
+			Do:   advice.Run("Start one, or restart the handlers on the same member:", "tenure partition release", byForce...),
+		}
+	}
+
+	return nil
+}
+
+// exclude excludes owners from their partitions. With --force, it also deletes their ownerships.
+func (s *operation) exclude(owned []tenure.Ownership) error {
+	// If a forced release began with the deletion, the owner could claim the partition again before its exclusion is
+	// written.
+	for _, o := range owned {
+		exclusion := s.control()
+		exclusion.OwnerID = o.OwnerID
+		exclusion.ExpiresAt = time.Now().Add(releaseExclusion)
+
+		if err := s.store.SetControl(s.bounded, s.group, groups.Exclude, exclusion, o.PartitionID); err != nil {
+			return err
+		}
+	}
+
+	if !s.flags.force {
+		return nil
+	}
+
+	return s.store.DeleteOwnerships(s.bounded, owned...)
+}
+
+// released describes what has become of a partition that was released from an owner, which may be empty.
+func (s *operation) released(from string, now inspect.Partition) string {
+	switch {
+	case from == "":
+		return "it had no owner"
+	case s.flags.timeout == 0 && s.flags.force:
+		return "the ownership of " + from + " was deleted"
+	case s.flags.timeout == 0:
+		return from + " was asked to release it"
+	case from == now.OwnerID:
+		// The others are excluded, too, or do not accept partitions.
+		return from + " owns it again"
+	}
+
+	return from + " -> " + cmp.Or(now.OwnerID, now.Condition.State, inspect.Removed)
 }

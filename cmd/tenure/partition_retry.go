@@ -16,20 +16,21 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const retryHelp = `End the delays that handlers have asked for with RetryAfter, and retry the failed parts of a job. A
-delay is stored in etcd, so it outlasts moves and deployments.
+const retryHelp = `Retry failing partitions now, and wait until their handlers have restarted. This ends a handler's
+backoff, and the delays that it has asked for with RetryAfter.
 
-A consumer's delayed events no longer wait, and keep their attempts. If their partition has an
-owner, its handler restarts and may repeat the events since its last checkpoint.
+A stream's handler restarts, and may repeat the events since its last checkpoint. A consumer's events
+keep their attempts.
 
-A job's delayed part no longer waits, and keeps its attempts. A part that has failed permanently
-gets a fresh set of attempts. Parts continue from their checkpoints: immediately if the job is still
-running, and otherwise with its next run.`
+A job's part that waits for its next attempt keeps its attempts. A part that has failed permanently
+gets a fresh set. Parts continue from their checkpoints as soon as a member has capacity, or with the
+job's next run.`
 
 func (a *app) partitionRetryCommand() *cobra.Command {
-	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
+	f := operatorFlags{until: "their handlers have restarted", doing: "retrying", request: "retry"}
+	return a.operatorCommand(&f, &cobra.Command{
 		Use:     "retry GROUP PARTITION...",
-		Short:   "Retry delayed events, or failed or delayed parts of a job",
+		Short:   "Retry failing or delayed partitions, or failed parts of a job",
 		Long:    retryHelp,
 		Example: "  tenure partition retry orders/billing 7\n  tenure partition retry invoices/2026-05 eu us",
 	}, (*operation).retry)
@@ -53,26 +54,88 @@ func (s *operation) retry(names []string) error {
 		return err
 	}
 
-	result := "is retried"
-	if len(snapshot.Members) == 0 {
-		result = "is retried when a member starts"
-	}
-
-	retried := slices.Concat(withEvents, parts)
-	if err := s.sayEach(retried, func(string) string { return result }); err != nil {
+	failing, err := s.restartFailing(snapshot, ids)
+	if err != nil {
 		return err
 	}
 
+	retried := slices.Compact(slices.Sorted(slices.Values(slices.Concat(withEvents, parts, failing))))
+	err = s.await(retried, func(v *inspect.View, p inspect.Partition) *obstacle {
+		return s.whyNotRetried(v, p, snapshot.Ownerships[p.ID])
+	})
+	if err != nil {
+		return err
+	}
+
+	result := s.outcome("is retried", "was asked to retry")
+	if len(snapshot.Members) == 0 {
+		result = saying("is retried when a member starts")
+	}
+
+	if err := s.sayEach("partition", retried, result); err != nil {
+		return err
+	}
+
+	// That these are healthy is no success: their owners may not have reported a failure or a delay yet.
 	others := lists.Filter(ids, func(id string) bool { return !slices.Contains(retried, id) })
 	if len(others) == 0 {
 		return nil
 	}
 
 	return &problem.Error{
-		What: "these are not failed parts of a job, and are not delayed: " + inspect.Some(others, 8),
-		Do: advice.Text("An event's delay is stored within a checkpoint interval. To see their state: tenure partition list " +
-			advice.Quoted(s.group.String())),
+		What: "these are not failing, and are not delayed: " + inspect.Some(others, 8),
+		Do: advice.Run("A first failure or a delay can take 15 s, or a checkpoint interval, to show. To see their state:",
+			"tenure partition list", s.group.String()),
 	}
+}
+
+// whyNotRetried is the goal of retry. before is the partition's ownership when the command began.
+func (s *operation) whyNotRetried(v *inspect.View, p inspect.Partition, before tenure.Ownership) *obstacle {
+	now := v.Snapshot
+
+	// A stream's handler restarts with a new claim. A job's part may begin its next attempt without one.
+	hasOldClaim := p.OwnerID != "" && now.Ownerships[p.ID].ETag == before.ETag && !now.IsJob()
+
+	switch stopped := whyStopped(v, p); {
+	case stopped != nil:
+		return stopped
+	case p.Condition.Hung:
+		return &obstacle{
+			what:    "cannot restart, because its handler ignores its canceled context",
+			do:      advice.Text("Restart " + p.OwnerID + "."),
+			isFinal: true,
+		}
+	case hasOldClaim || (lacksOwner(v, p) && len(now.Members) > 0):
+		return whyNotMoved(v, p, s.seeMembers())
+	}
+
+	return nil
+}
+
+// restartFailing ends the backoff of a stream's failing partitions, and returns them.
+func (s *operation) restartFailing(since *groups.Snapshot, ids []string) (failing []string, err error) {
+	var owned []tenure.Ownership
+	partitions := partitionsByID(inspect.New(since))
+	for _, id := range ids {
+		// A failure record outlasts a move, and may be all that is left of the member that an SDK client has replaced.
+		p := partitions[id]
+		if p.Condition.State != inspect.Failing || since.IsJob() || isReadByClient(since, p) {
+			continue
+		}
+
+		failing = append(failing, id)
+		if p.OwnerID != "" && !p.Condition.Hung && !p.Condition.Paused {
+			owned = append(owned, since.Ownerships[id])
+		}
+	}
+
+	// The backoff is only in the owner's memory, and ends with the ownership. The partition stays assigned, so the same
+	// member claims it again. If it has already done so, the fence leaves the new claim alone.
+	if err := s.store.DeleteOwnerships(s.bounded, owned...); err != nil {
+		return nil, fmt.Errorf("restart the handlers: %w", err)
+	}
+
+	return failing, nil
 }
 
 // retryEvents ends the delays of a consumer's events, and returns the partitions that had any.
@@ -90,7 +153,7 @@ func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried [
 	return retried, explainRewrite(err, true)
 }
 
-// retryParts retries the parts of a job that have failed permanently or are delayed, and returns them.
+// retryParts retries the parts of a job that have failed, permanently or in their latest attempt, and returns them.
 func (s *operation) retryParts(since *groups.Snapshot, ids []string) (retried []string, err error) {
 	if err := s.store.RetryParts(s.bounded, since, ids); err != nil {
 		return nil, fmt.Errorf("retry the parts: %w", err)
@@ -102,7 +165,8 @@ func (s *operation) retryParts(since *groups.Snapshot, ids []string) (retried []
 			return nil, fmt.Errorf("end the delay of part %s: %w", id, err)
 		}
 
-		if wasDelayed || since.Controls.Finished[id].Failed {
+		// If a part has an error and is not delayed, its next attempt is already running, and must not be interrupted.
+		if wasDelayed || since.Controls.Finished[id].Failed || since.Controls.Attempted[id].Error != "" {
 			retried = append(retried, id)
 		}
 	}

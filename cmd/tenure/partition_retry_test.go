@@ -1,10 +1,19 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // storedCheckpoint returns the record of a checkpoint in the group shop/orders.
@@ -56,6 +65,88 @@ func TestPartitionRetry_RetriesSomeAndNamesTheOthers(t *testing.T) {
 	require.NotContains(t, s.storedCheckpoint("0"), "due=")
 	require.JSONEq(t, failed, s.storedCheckpoint("1"))
 	require.NotContains(t, s.storedCheckpoint("2"), "due=")
+}
+
+// startFailing starts two members of shop/orders. The handler of its only partition stores a checkpoint and fails
+// twice, the second time with a delay of an hour. The channel is closed when it restarts after that.
+func (s *seen) startFailing() (restarted <-chan struct{}) {
+	s.t.Helper()
+
+	var runs atomic.Int64
+	third := make(chan struct{})
+	handler := func(ctx context.Context, p *balancer.Partition) error {
+		switch runs.Add(1) {
+		case 1:
+			return errors.Join(p.Checkpoint(tenure.At(3)), errors.New("poison"))
+		case 2:
+			return tenure.RetryAfter(time.Hour, errors.New("poison"))
+		case 3:
+			close(third)
+		}
+
+		<-ctx.Done()
+		return nil
+	}
+
+	for _, id := range []string{"a", "b"} {
+		member, err := balancer.New(s.client, tenure.NewGroup("shop", "orders"), balancer.Fixed("0"), handler,
+			&balancer.Options{OwnerID: id})
+		require.NoError(s.t, err)
+
+		s.t.Cleanup(background.Start(s.t.Context(), func(ctx context.Context) { _ = member.Run(ctx) }))
+	}
+
+	require.Eventually(s.t, func() bool { return s.stored("/tenure/v1/local/shop/orders/condition/0") != "" },
+		harness.Timeout, 10*time.Millisecond)
+
+	return third
+}
+
+func TestCommands_EndBackoffOfHandler(t *testing.T) {
+	t.Parallel()
+
+	for _, commands := range [][]string{
+		{"partition retry shop/orders 0"},
+		{"event skip shop/orders 0 4"},
+		{"checkpoint reset shop/orders 0 --to sequence:4 --force"},
+		{"checkpoint truncate shop/orders 0 --after 2 --force"},
+		{"checkpoint delete shop/orders 0 --force"},
+		{"partition pause shop/orders 0", "partition resume shop/orders 0"},
+	} {
+		t.Run(commands[0], func(t *testing.T) {
+			t.Parallel()
+			s := see(t)
+			restarted := s.startFailing()
+
+			for _, args := range commands {
+				s.operate(args).require(t, exitOK)
+			}
+
+			select {
+			case <-restarted:
+			case <-time.After(harness.Timeout):
+				require.Fail(t, "the handler still waits")
+			}
+		})
+	}
+}
+
+func TestPartitionRetry_FailsUnlessHandlerRestarts(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// The handler of partition 0 ignores its canceled context, so its owner cannot start another.
+	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","overdue":["0"]}`)
+	s.put(billingKeys+"condition/0", `{"owner_id":"pod-2","count":7,"seconds":60}`)
+	s.operate("partition retry orders/billing 0").require(t, exitFailure, "cannot restart", "Restart pod-2.")
+
+	// Now it only fails, but its owner does not claim the partition again.
+	s.put(billingKeys+"condition/0", `{"owner_id":"pod-2","count":7}`)
+	s.operate("partition retry orders/billing 0 --timeout 1ms").require(t, exitFailure, "still retrying: 0")
+
+	// Partition 4 has a delayed event, but is paused.
+	s.put(billingKeys+"checkpoint/4", `{"sequence_number":41,"retries":"42,due=2100-01-01T00:00:00Z"}`)
+	s.operate("partition retry orders/billing 4").require(t, exitFailure, "partition resume local/orders/billing 4")
 }
 
 func TestEventSkip_KeepsAttemptsOfOtherEvents(t *testing.T) {

@@ -10,8 +10,10 @@ import (
 func TestPartitionRemove_RequiresUnownedPartitions(t *testing.T) {
 	t.Parallel()
 	s := see(t)
+	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","lacks":["0","4"]}`)
+	s.put(billingKeys+"member/pod-10", `{"owner_id":"pod-10","leaving":true,"lacks":["0","4"]}`)
 	s.command("partition", "remove", "orders/billing", "4", "0").
-		require(t, exitFailure, `partition is owned: "0" by "pod-2"`, "tenure partition pause")
+		require(t, exitFailure, `partition is owned: "0" by "pod-2"`, "Repeat the command when they are unowned")
 	r := s.command("partition", "remove", "orders/billing", "4")
 	r.require(t, exitOK)
 	require.Equal(t, "partition 4 is removed from the group\n", r.stdout)
@@ -33,4 +35,19 @@ func TestPartitionRemove_RequiresUnownedPartitions(t *testing.T) {
 	require.Contains(t, s.command("partition", "remove", "orders/billing", "4").stdout,
 		"tenure checkpoint delete local/orders/billing 4\n")
 	s.command("checkpoint", "delete", "orders/billing", "4").require(t, exitOK)
+}
+
+func TestPartitionRemove_RefusesWhatWouldRunAgain(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Partition 4 is paused and unowned, but one member would add it back.
+	s.put(billingKeys+"member/pod-10", `{"owner_id":"pod-10","lacks":["4"]}`)
+	s.operate("partition remove orders/billing 4").require(t, exitFailure, "partition 4 is still listed by pod-2\n")
+	require.NotEmpty(t, s.stored(billingKeys+"control/pause/4"))
+
+	// No member lists it now, but its pause is one that must outlast a return to the stream.
+	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","lacks":["4"]}`)
+	s.put(billingKeys+"control/pause/4", `{"failed":true,"survived":"812"}`)
+	s.operate("partition remove orders/billing 4").require(t, exitFailure, "partition 4 was paused by its owner")
 }

@@ -121,6 +121,9 @@ func (v *View) setStates() {
 	}
 }
 
+// WhyUnassigned returns why partitions that need an owner are not assigned to any member.
+func (v *View) WhyUnassigned() string { return v.unassigned.What }
+
 // whyUnassigned explains why partitions of the group are not assigned to any member.
 func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 	var unavailable []string // members that accept no partitions

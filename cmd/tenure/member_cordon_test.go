@@ -1,0 +1,69 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestMemberDrain_FailsUntilOthersOwnPartitions(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+
+	// Two members are full.
+	f.run("--owner-id", "a", "--capacity", "1", "--", "sh", "-c", beater)
+	f.run("--owner-id", "b", "--capacity", "1", "--", "sh", "-c", beater)
+	f.awaitBeats(nil)
+
+	id := "0"
+	if f.owners()[id] != "a" {
+		id = "1"
+	}
+
+	// Member a releases its partition, but b cannot take it. The command keeps waiting.
+	why := "partition " + id + " is unowned: a is drained, b is full"
+	first := f.startOperator("member drain orders/billing a")
+	first.says("draining: 1 left (" + id + "): " + why)
+
+	// A second command never sees a own the partition, and does not succeed either.
+	f.operate("member drain orders/billing a --timeout 1ms").
+		require(t, exitFailure, why, "The drain was not undone", "\n    tenure member uncordon local/orders/billing a\n")
+
+	// A new member takes the partition.
+	f.run("--owner-id", "c", "--", "sh", "-c", beater)
+	require.NoError(t, first.ended())
+	require.Equal(t, "c", f.owners()[id])
+}
+
+func TestMemberDrain_LetsPartWaitOnlyForMemberThatAcceptsIt(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Both members of a job are drained, and have released their parts.
+	const job = "/tenure/v1/local/invoices/may/"
+	s.put(job+"control/partitions", `{"partitions":["eu","us"]}`)
+	for _, member := range []string{"a", "b"} {
+		s.put(job+"member/"+member, `{"owner_id":"`+member+`","job":true,"capacity":1}`)
+		s.put(job+"control/drain/"+member, `{}`)
+	}
+
+	s.operate("member drain invoices/may a b --timeout 1ms").require(t, exitFailure, "a is drained, b is drained")
+
+	// Member b returns and takes one part. The other waits for it, which may take hours.
+	s.operate("member uncordon invoices/may b").require(t, exitOK)
+	s.put(job+"ownership/eu", `{"owner_id":"b"}`)
+
+	s.operate("member drain invoices/may a").require(t, exitOK)
+}
+
+func TestMemberDrain_WaitsOnlyForPartitionsOfMember(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Partition 11 is unowned, but not because of this member, which has none.
+	s.put(billingKeys+"member/spare", `{"owner_id":"spare"}`)
+	s.operate("member drain orders/billing spare").require(t, exitOK)
+
+	// An absent member owns nothing either, but partition 3 is reserved for it.
+	s.operate("member drain orders/billing pod-3 --timeout 1ms").require(t, exitFailure, "still draining: 3;")
+}
