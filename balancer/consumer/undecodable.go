@@ -199,7 +199,7 @@ func (d *delivery[T]) undecodableFailed() error {
 	_, wait := d.schedule.Delays(retry.WithClass(cause, class, delay), failures)
 	rereadAt := time.Now().Add(wait)
 
-	// The report has no RetryAt: the delay is not in the checkpoint, so "tenure partition retry" could not end it.
+	// The report has no RetryAt: the delay is not in the checkpoint, so any restart of the partition ends it.
 	u.report = driver.FailureReport{Failures: failures, Err: cause, Event: event.Position}
 	if d.options.Concurrency > 1 {
 		u.report.Limit = groups.LimitUndecodable
