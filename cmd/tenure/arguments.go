@@ -21,38 +21,106 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// setArguments installs argument validation and shell completion on all commands, based on their Use strings.
-func (a *app) setArguments(commands []*cobra.Command) {
+// argument is a positional argument of a command.
+type argument struct {
+	name       string
+	isOptional bool // only optional arguments may follow it
+	isRepeated bool // it must be the last one
+
+	// A shell completes the argument with paths, or with what values returns for a group. values may be nil.
+	isPath bool
+	values func(*groups.Snapshot) []string
+}
+
+func groupArgument() argument {
+	return argument{name: "GROUP", values: func(s *groups.Snapshot) []string { return []string{s.Group.String()} }}
+}
+
+func partitionArgument() argument { return argument{name: "PARTITION", values: inspect.PartitionNames} }
+
+func memberArgument() argument { return argument{name: "MEMBER", values: inspect.MemberNames} }
+
+func pathArgument(name string) argument { return argument{name: name, isPath: true} }
+
+func (a argument) optional() argument {
+	a.isOptional = true
+	return a
+}
+
+func (a argument) repeated() argument {
+	a.isRepeated = true
+	return a
+}
+
+// String returns the argument as a usage line shows it, such as [PARTITION...].
+func (a argument) String() string {
+	text := a.name
+	if a.isRepeated {
+		text += "..."
+	}
+
+	if a.isOptional {
+		text = "[" + text + "]"
+	}
+
+	return text
+}
+
+// signature is the arguments of a command.
+type signature []argument
+
+func (s signature) String() string { return strings.Join(lists.Map(s, argument.String), " ") }
+
+// at returns the argument at an index, or the zero value if the command does not take so many.
+func (s signature) at(index int) argument {
+	for i, declared := range s {
+		if i == index || declared.isRepeated {
+			return declared
+		}
+	}
+
+	return argument{}
+}
+
+// takes declares a command's arguments, for its usage line, for validation and for shell completion. It returns the
+// command.
+func (a *app) takes(command *cobra.Command, arguments ...argument) *cobra.Command {
+	s := signature(arguments)
+
+	// The arguments go between the name and the required flags.
+	command.Use = strings.Replace(command.Use, command.Name(), command.Name()+" "+s.String(), 1)
+	command.Args = s.check
+	command.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		return a.complete(command, args, s.at(len(args)))
+	}
+
+	return command
+}
+
+// rejectUndeclared makes the commands that have not declared any arguments reject them. cobra would ignore them.
+func rejectUndeclared(commands []*cobra.Command) {
 	for _, command := range commands {
 		if command.Args == nil {
-			command.Args = checkArguments
-			command.ValidArgsFunction = a.complete
+			command.Args = signature{}.check
+			command.ValidArgsFunction = cobra.NoFileCompletions
 		}
 
-		a.setArguments(command.Commands())
+		rejectUndeclared(command.Commands())
 	}
 }
 
-// argumentsOf returns the names of a command's arguments. [NAME] is optional, and NAME... may be repeated.
-func argumentsOf(command *cobra.Command) []string {
-	beforeFlags, _, _ := strings.Cut(command.Use, " --")
-	return strings.Fields(beforeFlags)[1:]
-}
-
-func checkArguments(command *cobra.Command, args []string) error {
-	names := argumentsOf(command)
-	all := strings.Join(names, " ")
-	least := len(names) - strings.Count(all, "[")
-	tooMany := len(args) > len(names) && !strings.Contains(all, "...")
-	if len(args) >= least && !tooMany {
+// check returns an error if there are too few or too many arguments.
+func (s signature) check(command *cobra.Command, args []string) error {
+	required := lists.Filter(s, func(declared argument) bool { return !declared.isOptional })
+	tooMany := len(args) > 0 && s.at(len(args)-1).name == ""
+	if len(args) >= len(required) && !tooMany {
 		return nil
 	}
 
-	path := command.CommandPath()
-	what := fmt.Sprintf("%s takes %s, but got %s", path, cmp.Or(all, "no arguments"),
+	what := fmt.Sprintf("%s takes %s, but got %s", command.CommandPath(), cmp.Or(s.String(), "no arguments"),
 		screen.Count(len(args), "argument", "arguments"))
-	next := "See: " + path + " --help"
-	if len(args) == 0 && names[0] == "GROUP" {
+	next := "See: " + command.CommandPath() + " --help"
+	if len(args) == 0 && s[0].name == "GROUP" {
 		next = "To list the groups: tenure group list. " + next
 	}
 
@@ -64,17 +132,9 @@ const completeLimit = 3 * time.Second
 
 // complete returns the possible values of a command's next argument. There are none if etcd does not respond.
 func (a *app) complete(
-	command *cobra.Command, args []string, _ string,
+	command *cobra.Command, args []string, next argument,
 ) (offered []string, directive cobra.ShellCompDirective) {
-	var namesOf func(*groups.Snapshot) []string
-	switch nextArgument(command, len(args)) {
-	case "GROUP":
-		namesOf = func(s *groups.Snapshot) []string { return []string{s.Group.String()} }
-	case "PARTITION":
-		namesOf = inspect.PartitionNames
-	case "MEMBER":
-		namesOf = inspect.MemberNames
-	case "FILE", "DIR":
+	if next.isPath {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 
@@ -85,7 +145,7 @@ func (a *app) complete(
 	a.stderr = io.Discard
 	defer func() { a.stderr = stderr }()
 
-	if namesOf == nil || a.prepare(command) != nil {
+	if next.values == nil || a.prepare(command) != nil {
 		return nil, directiveNone
 	}
 
@@ -97,7 +157,7 @@ func (a *app) complete(
 		groups, err := store.ListGroups(ctx)
 		for _, s := range groups {
 			if len(args) == 0 || sameGroup(args[0], s.Group) {
-				offered = append(offered, namesOf(s)...)
+				offered = append(offered, next.values(s)...)
 			}
 		}
 
@@ -110,20 +170,6 @@ func (a *app) complete(
 	}
 
 	return slices.DeleteFunc(offered, isOmitted), directiveNone | cobra.ShellCompDirectiveKeepOrder
-}
-
-// nextArgument returns the name of the argument after the given ones, or "" if the command takes no more.
-func nextArgument(command *cobra.Command, given int) string {
-	names := argumentsOf(command)
-	if strings.Contains(command.Use, "...") {
-		given = min(given, len(names)-1)
-	}
-
-	if given >= len(names) {
-		return ""
-	}
-
-	return strings.Trim(names[given], "[].")
 }
 
 func sameGroup(text string, group tenure.Group) bool {

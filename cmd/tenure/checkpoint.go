@@ -17,13 +17,15 @@ func (a *app) checkpointCommand() *cobra.Command {
 }
 
 func (a *app) checkpointListCommand() *cobra.Command {
-	return a.viewCommand(&outputFlags{}, &cobra.Command{
-		Use: "list GROUP", SuggestFor: []string{"show"}, Short: "List a group's checkpoints",
+	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+		Use: "list", SuggestFor: []string{"show"}, Short: "List a group's checkpoints",
 		Example: "  tenure checkpoint list orders/billing",
 	}, func(v *view, _ []string) error {
 		checkpoints := inspect.Checkpoints(v.snapshot)
 		return v.print(checkpoints, func(page *inspect.Page) { page.Table(inspect.CheckpointTable(checkpoints, v.now)) })
 	})
+
+	return a.takes(command, groupArgument())
 }
 
 // rejectEmpty rejects empty arguments, and flags that are set to an empty value. They probably come from an unset

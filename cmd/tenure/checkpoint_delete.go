@@ -18,7 +18,7 @@ func (a *app) checkpointDeleteCommand() *cobra.Command {
 	var all bool
 
 	command := &cobra.Command{
-		Use: "delete GROUP [PARTITION...]", Short: "Delete checkpoints", Long: deleteHelp,
+		Use: "delete", Short: "Delete checkpoints", Long: deleteHelp,
 		Example: "  tenure checkpoint delete orders/billing 7",
 		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
@@ -34,7 +34,7 @@ func (a *app) checkpointDeleteCommand() *cobra.Command {
 
 	f.define(command.Flags())
 	command.Flags().BoolVar(&all, "all", false, allUsage)
-	return command
+	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
 }
 
 func (s *groupScope) deleteCheckpoints(f rewriteFlags, all bool, ids []string) error {

@@ -59,7 +59,7 @@ const allUsage = "change all partitions of the group"
 func (a *app) checkpointResetCommand() *cobra.Command {
 	var f resetFlags
 	command := &cobra.Command{
-		Use: "reset GROUP [PARTITION...] --to POSITION", Short: "Set checkpoints, to replay or skip events", Long: resetHelp,
+		Use: "reset --to POSITION", Short: "Set checkpoints, to replay or skip events", Long: resetHelp,
 		Example: "  tenure checkpoint reset orders/billing 7 --to sequence:812 --dry-run\n" +
 			"  tenure checkpoint reset orders/billing --all --to earliest --force > undo.jsonl\n" +
 			"  tenure checkpoint reset ns.servicebus.windows.net/orders/billing --all --force \\\n" +
@@ -86,7 +86,7 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 	flags.StringVar(&f.generation, "generation", "",
 		"the stream's `generation` that the position belongs to (default: that of the checkpoint)")
 	f.source.Define(flags, "", "the stream to read positions from")
-	return command
+	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
 }
 
 // target parses --to.

@@ -75,7 +75,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 	var dryRun bool
 	var names string
 	command := &cobra.Command{
-		Use: "export GROUP [FILE]", Short: "Write checkpoints to a file or to Blob storage", Long: exportHelp,
+		Use: "export", Short: "Write checkpoints to a file or to Blob storage", Long: exportHelp,
 		Example: "  tenure checkpoint export orders/billing billing.jsonl\n" +
 			"  tenure checkpoint export 'ns.servicebus.windows.net/orders/$Default' \\\n" +
 			"    https://account.blob.core.windows.net/checkpoints --names exact --dry-run",
@@ -111,7 +111,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 	command.Flags().StringVar(&names, "names", "",
 		"the `spelling` of blob names that the fleet's client reads: lowercase or exact; required for a container")
 	command.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes in the container without making them")
-	return command
+	return a.takes(command, groupArgument(), pathArgument("FILE").optional())
 }
 
 // The values of --names.
@@ -332,7 +332,7 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 	// A line states the whole record, so one without an offset is no accident.
 	f := importFlags{rewriteFlags: rewriteFlags{noOffset: true}}
 	command := &cobra.Command{
-		Use: "import GROUP FILE [PARTITION...]", Short: "Set checkpoints from a file or from Blob storage",
+		Use: "import", Short: "Set checkpoints from a file or from Blob storage",
 		Long: importHelp,
 		Example: "  tenure checkpoint import orders/billing billing.jsonl --dry-run\n" +
 			"  tenure checkpoint import orders/billing billing.jsonl 7 --force\n" +
@@ -347,7 +347,7 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 	f.define(command.Flags())
 	f.source.Define(command.Flags(), "", "the stream to read missing offsets from")
 	command.Flags().BoolVar(&f.anyGroup, "any-group", false, "accept a file that was exported from another group")
-	return command
+	return a.takes(command, groupArgument(), pathArgument("FILE"), partitionArgument().repeated().optional())
 }
 
 func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []string) error {

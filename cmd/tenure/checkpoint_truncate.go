@@ -34,7 +34,7 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 	var last int64
 
 	command := &cobra.Command{
-		Use:     "truncate GROUP PARTITION --after N",
+		Use:     "truncate --after N",
 		Short:   "Go on after a stream has lost its most recent events",
 		Long:    truncateHelp,
 		Example: "  tenure checkpoint truncate orders/billing 7 --after 812\n  tenure partition resume orders/billing 7",
@@ -52,7 +52,7 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 	f.define(command.Flags())
 	f.defineNoOffset(command.Flags())
 	command.Flags().Int64Var(&last, "after", 0, "sequence `number` of the last event that has survived")
-	return command
+	return a.takes(command, groupArgument(), partitionArgument())
 }
 
 func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) error {

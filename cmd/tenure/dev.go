@@ -86,8 +86,8 @@ const devEtcdName = "dev-etcd"
 
 // devEtcdCommand returns the hidden command that --dev starts as a separate process.
 func (a *app) devEtcdCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:    devEtcdName + " DIR",
+	command := &cobra.Command{
+		Use:    devEtcdName,
 		Short:  "Run the etcd of --dev until its last client has disconnected",
 		Hidden: true,
 		RunE: func(command *cobra.Command, args []string) error {
@@ -100,4 +100,6 @@ func (a *app) devEtcdCommand() *cobra.Command {
 			return err
 		},
 	}
+
+	return a.takes(command, pathArgument("DIR"))
 }

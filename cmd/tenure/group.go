@@ -69,10 +69,12 @@ func (a *app) showGroups(ctx context.Context, store *groups.Store, f *outputFlag
 }
 
 func (a *app) groupShowCommand() *cobra.Command {
-	return a.viewCommand(&outputFlags{}, &cobra.Command{
-		Use: "show GROUP", Short: "Show a group: its problems, members, cordons, drains, pins and pauses",
+	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+		Use: "show", Short: "Show a group: its problems, members, cordons, drains, pins and pauses",
 		Example: "  tenure group show orders/billing",
 	}, (*view).group)
+
+	return a.takes(command, groupArgument())
 }
 
 // groupDetails is the output of "tenure group show".
@@ -132,12 +134,12 @@ skipped events, pauses and pins, which the command lists on standard error.`
 func (a *app) groupDeleteCommand() *cobra.Command {
 	var dryRun bool
 	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
-		Use: "delete GROUP", Short: "Delete all records of a group", Long: groupDeleteHelp,
+		Use: "delete", Short: "Delete all records of a group", Long: groupDeleteHelp,
 		Example: "  tenure group delete orders/billing --dry-run\n  tenure group delete orders/billing",
 	}, func(s *operation, _ []string) error { return s.deleteGroup(dryRun) })
 
 	command.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be deleted without deleting it")
-	return command
+	return a.takes(command, groupArgument())
 }
 
 func (s *operation) deleteGroup(dryRun bool) error {

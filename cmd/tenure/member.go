@@ -30,20 +30,24 @@ WHY has the error.
 With --watch, the command prints a line for each change instead of the list.`
 
 func (a *app) memberListCommand() *cobra.Command {
-	return a.viewCommand(&outputFlags{changes: inspect.MemberChanges}, &cobra.Command{
-		Use: "list GROUP", Short: "List a group's members", Long: memberListHelp,
+	command := a.viewCommand(&outputFlags{changes: inspect.MemberChanges}, &cobra.Command{
+		Use: "list", Short: "List a group's members", Long: memberListHelp,
 		Example: "  tenure member list orders/billing\n  tenure member list orders/billing --watch -o json",
 	}, func(v *view, _ []string) error {
 		members := inspect.Members(v.snapshot)
 		return v.print(members, func(page *inspect.Page) { page.Table(inspect.MemberTable(members, v.now)) })
 	})
+
+	return a.takes(command, groupArgument())
 }
 
 func (a *app) memberShowCommand() *cobra.Command {
-	return a.viewCommand(&outputFlags{}, &cobra.Command{
-		Use: "show GROUP MEMBER", Short: "Show a member and its partitions",
+	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+		Use: "show", Short: "Show a member and its partitions",
 		Example: "  tenure member show orders/billing pod-1",
 	}, (*view).member)
+
+	return a.takes(command, groupArgument(), memberArgument())
 }
 
 // memberDetails is the output of "tenure member show".

@@ -17,10 +17,12 @@ own, up to their share. The cordon applies to the owner ID and survives restarts
 "tenure member uncordon", or for the duration given by --for.`
 
 func (a *app) memberCordonCommand() *cobra.Command {
-	return a.operatorCommand(&operatorFlags{sets: true}, &cobra.Command{
-		Use: "cordon GROUP MEMBER...", Short: "Stop members from getting more partitions", Long: cordonHelp,
+	command := a.operatorCommand(&operatorFlags{sets: true}, &cobra.Command{
+		Use: "cordon", Short: "Stop members from getting more partitions", Long: cordonHelp,
 		Example: `  tenure member cordon orders/billing pod-1 --reason "node restarts at noon" --for 2h`,
 	}, (*operation).cordon)
+
+	return a.takes(command, groupArgument(), memberArgument().repeated())
 }
 
 func (s *operation) cordon(members []string) error {
@@ -36,10 +38,12 @@ func (s *operation) cordon(members []string) error {
 }
 
 func (a *app) memberUncordonCommand() *cobra.Command {
-	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
-		Use: "uncordon GROUP MEMBER...", SuggestFor: []string{"undrain", "resume"}, Short: "Lift a cordon or a drain",
+	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
+		Use: "uncordon", SuggestFor: []string{"undrain", "resume"}, Short: "Lift a cordon or a drain",
 		Example: "  tenure member uncordon orders/billing pod-1",
 	}, (*operation).uncordon)
+
+	return a.takes(command, groupArgument(), memberArgument().repeated())
 }
 
 func (s *operation) uncordon(members []string) error {
@@ -69,11 +73,13 @@ had taken them. The drain continues regardless. Repeat the command to wait again
 
 func (a *app) memberDrainCommand() *cobra.Command {
 	f := operatorFlags{sets: true, until: "other members own their partitions", doing: "draining", request: "drain"}
-	return a.operatorCommand(&f, &cobra.Command{
-		Use: "drain GROUP MEMBER...", SuggestFor: []string{"evict", "stop", "remove", "delete"},
+	command := a.operatorCommand(&f, &cobra.Command{
+		Use: "drain", SuggestFor: []string{"evict", "stop", "remove", "delete"},
 		Short: "Move all partitions off members", Long: drainHelp,
 		Example: `  tenure member drain orders/billing pod-1 --reason "bad disk"`,
 	}, (*operation).drain)
+
+	return a.takes(command, groupArgument(), memberArgument().repeated())
 }
 
 func (s *operation) drain(members []string) error {

@@ -24,7 +24,8 @@ func commandLine(of *cobra.Command, values map[string]string) []string {
 	if of.Name() == "serve" { // Its program is optional.
 		return words
 	}
-	for _, name := range argumentsOf(of) {
+	beforeFlags, _, _ := strings.Cut(of.Use, " --")
+	for _, name := range strings.Fields(beforeFlags)[1:] {
 		words = append(words, values[strings.Trim(name, "[].")])
 	}
 	return words

@@ -39,13 +39,13 @@ recovers or ends. It does not poll etcd.`
 func (a *app) partitionListCommand() *cobra.Command {
 	var source consume.Flags
 	command := a.viewCommand(&outputFlags{changes: inspect.PartitionChanges, wide: true}, &cobra.Command{
-		Use: "list GROUP", Short: "List a group's partitions, with owners and checkpoints", Long: partitionListHelp,
+		Use: "list", Short: "List a group's partitions, with owners and checkpoints", Long: partitionListHelp,
 		Example: "  tenure partition list orders/billing\n  tenure partition list orders/billing --watch\n" +
 			"  tenure partition list orders/billing --source files:./orders",
 	}, func(v *view, _ []string) error { return v.partitions(&source) })
 
 	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
-	return command
+	return a.takes(command, groupArgument())
 }
 
 func (v *view) partitions(source *consume.Flags) error {
@@ -91,12 +91,14 @@ func (v *view) partitions(source *consume.Flags) error {
 }
 
 func (a *app) partitionShowCommand() *cobra.Command {
-	return a.viewCommand(&outputFlags{}, &cobra.Command{
-		Use: "show GROUP PARTITION", Short: "Show a partition and its former owners",
+	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+		Use: "show", Short: "Show a partition and its former owners",
 		Long: `Show a partition: its owner, its checkpoint, its pin or pause, and its former owners since etcd's
 last compaction.`,
 		Example: "  tenure partition show orders/billing 7",
 	}, (*view).partition)
+
+	return a.takes(command, groupArgument(), partitionArgument())
 }
 
 // partitionDetails is the output of "tenure partition show".
@@ -135,10 +137,12 @@ those that have an owner. Checkpoints are kept in case the partitions return. Us
 "tenure checkpoint delete" to delete them.`
 
 func (a *app) partitionRemoveCommand() *cobra.Command {
-	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
-		Use: "remove GROUP PARTITION...", Short: "Remove partitions from the group's list", Long: removeHelp,
+	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
+		Use: "remove", Short: "Remove partitions from the group's list", Long: removeHelp,
 		Example: "  tenure partition remove orders/billing 6 7",
 	}, (*operation).removePartitions)
+
+	return a.takes(command, groupArgument(), partitionArgument().repeated())
 }
 
 func (s *operation) removePartitions(partitions []string) error {

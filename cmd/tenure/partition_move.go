@@ -26,13 +26,13 @@ even if the command fails because they have not moved.`
 func (a *app) partitionPinCommand() *cobra.Command {
 	f := operatorFlags{sets: true, until: "it owns them", doing: "pinning", request: "pin"}
 	command := a.operatorCommand(&f, &cobra.Command{
-		Use: "pin GROUP PARTITION... --to MEMBER", SuggestFor: []string{"move", "assign"},
+		Use: "pin --to MEMBER", SuggestFor: []string{"move", "assign"},
 		Short: "Move partitions to a member and keep them there", Long: pinHelp,
 		Example: "  tenure partition pin orders/billing 7 12 --to pod-3 --for 1h",
 	}, (*operation).pin)
 
 	command.Flags().StringVar(&f.to, "to", "", "owner ID of the `member`")
-	return command
+	return a.takes(command, groupArgument(), partitionArgument().repeated())
 }
 
 func (s *operation) pin(partitions []string) error {
@@ -124,9 +124,11 @@ func seePause(group, partition string) advice.Advice {
 }
 
 func (a *app) partitionUnpinCommand() *cobra.Command {
-	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
-		Use: "unpin GROUP PARTITION...", Short: "Remove a pin", Example: "  tenure partition unpin orders/billing 7 12",
+	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
+		Use: "unpin", Short: "Remove a pin", Example: "  tenure partition unpin orders/billing 7 12",
 	}, (*operation).unpin)
+
+	return a.takes(command, groupArgument(), partitionArgument().repeated())
 }
 
 func (s *operation) unpin(partitions []string) error {
@@ -150,12 +152,14 @@ that does not expire.`
 
 func (a *app) partitionPauseCommand() *cobra.Command {
 	f := operatorFlags{sets: true, until: "no member owns them", doing: "pausing", request: "pause"}
-	return a.pauseOrResumeCommand(&f, &cobra.Command{
-		Use: "pause GROUP [PARTITION...]", SuggestFor: []string{"stop"},
+	command := a.pauseOrResumeCommand(&f, &cobra.Command{
+		Use: "pause", SuggestFor: []string{"stop"},
 		Short: "Stop the handlers of partitions", Long: pauseHelp,
 		Example: `  tenure partition pause orders/billing 7 --reason "poisoned event at 812"` + "\n" +
 			"  tenure partition pause orders/billing --all",
 	}, (*operation).pause)
+
+	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
 }
 
 // pauseOrResumeCommand returns a command that takes either partitions or --all.
@@ -230,11 +234,13 @@ because the stream was truncated, that pause stays and the exit status is 1. Do 
 and resume the partition by its name.`
 
 func (a *app) partitionResumeCommand() *cobra.Command {
-	return a.pauseOrResumeCommand(&operatorFlags{}, &cobra.Command{
-		Use: "resume GROUP [PARTITION...]", SuggestFor: []string{"unpause", "start"},
+	command := a.pauseOrResumeCommand(&operatorFlags{}, &cobra.Command{
+		Use: "resume", SuggestFor: []string{"unpause", "start"},
 		Short: "Resume paused partitions", Long: resumeHelp,
 		Example: "  tenure partition resume orders/billing 7\n  tenure partition resume orders/billing --all",
 	}, (*operation).resume)
+
+	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
 }
 
 func (s *operation) resume(before *groups.Snapshot, partitions []string) error {
@@ -278,7 +284,7 @@ events after the last stored checkpoint.`
 func (a *app) partitionReleaseCommand() *cobra.Command {
 	f := operatorFlags{until: "other members own them", doing: "releasing", request: "release"}
 	command := a.operatorCommand(&f, &cobra.Command{
-		Use: "release GROUP PARTITION...", SuggestFor: []string{"move", "restart", "evict"},
+		Use: "release", SuggestFor: []string{"move", "restart", "evict"},
 		Short: "Move partitions away from their owners", Long: releaseHelp,
 		Example: "  tenure partition release orders/billing 7\n  tenure partition release orders/billing 7 --force",
 	}, (*operation).release)
@@ -286,7 +292,7 @@ func (a *app) partitionReleaseCommand() *cobra.Command {
 	command.Flags().StringVar(&f.reason, "reason", "", "reason to record; other commands display it")
 	command.Flags().BoolVar(&f.force, "force", false,
 		"delete the ownership immediately; the old and new handlers may overlap briefly")
-	return command
+	return a.takes(command, groupArgument(), partitionArgument().repeated())
 }
 
 func (s *operation) release(partitions []string) error {

@@ -28,12 +28,14 @@ job's next run.`
 
 func (a *app) partitionRetryCommand() *cobra.Command {
 	f := operatorFlags{until: "their handlers have restarted", doing: "retrying", request: "retry"}
-	return a.operatorCommand(&f, &cobra.Command{
-		Use:     "retry GROUP PARTITION...",
+	command := a.operatorCommand(&f, &cobra.Command{
+		Use:     "retry",
 		Short:   "Retry failing or delayed partitions, or failed parts of a job",
 		Long:    retryHelp,
 		Example: "  tenure partition retry orders/billing 7\n  tenure partition retry invoices/2026-05 eu us",
 	}, (*operation).retry)
+
+	return a.takes(command, groupArgument(), partitionArgument().repeated())
 }
 
 func (s *operation) retry(names []string) error {

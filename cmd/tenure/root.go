@@ -128,7 +128,7 @@ func (a *app) rootCommand() *cobra.Command {
 		a.eventCommand())
 
 	root.AddCommand(a.versionCommand(), a.devEtcdCommand(), a.manCommand())
-	a.setArguments(root.Commands())
+	rejectUndeclared(root.Commands())
 	return root
 }
 

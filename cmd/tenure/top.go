@@ -36,7 +36,7 @@ stream reports one. With --source, the command asks the stream itself, every ten
 func (a *app) topCommand() *cobra.Command {
 	var source consume.Flags
 	command := &cobra.Command{
-		Use: "top [GROUP]", Short: "Watch a group live: owners, rates, shares and changes", Long: topHelp,
+		Use: "top", Short: "Watch a group live: owners, rates, shares and changes", Long: topHelp,
 		Example: "  tenure top --endpoints localhost:2379\n  tenure top orders/billing",
 		RunE: func(command *cobra.Command, args []string) error {
 			return a.top(command.Context(), &source, args)
@@ -44,7 +44,7 @@ func (a *app) topCommand() *cobra.Command {
 	}
 
 	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
-	return command
+	return a.takes(command, groupArgument().optional())
 }
 
 func (a *app) top(ctx context.Context, source *consume.Flags, args []string) error {

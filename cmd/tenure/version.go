@@ -41,8 +41,8 @@ func ownVersion() string { return cmp.Or(identity.Version(), "(unknown)") }
 
 // manCommand writes the man pages for a release. It is hidden, since only packagers need it.
 func (a *app) manCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "man DIR", Short: "Write a man page for each command into a directory", Hidden: true,
+	command := &cobra.Command{
+		Use: "man", Short: "Write a man page for each command into a directory", Hidden: true,
 		RunE: func(command *cobra.Command, args []string) error {
 			if err := os.MkdirAll(args[0], 0o755); err != nil { //nolint:gosec // Man pages are public.
 				return fmt.Errorf("create the directory: %w", err)
@@ -61,6 +61,8 @@ func (a *app) manCommand() *cobra.Command {
 			return nil
 		},
 	}
+
+	return a.takes(command, pathArgument("DIR"))
 }
 
 // keepLayout indents the help texts to preserve their line breaks in man pages. The pages are converted from Markdown,
