@@ -159,8 +159,8 @@ func TestPartitionRetry_EndsDelayOfRunningConsumer(t *testing.T) {
 
 	// The command succeeds as soon as the delay is stored.
 	require.Eventually(t, func() bool {
-		out, _ := s.command("partition", "retry", group, "0") // It fails until then.
-		return strings.HasSuffix(out, "partition 0 is retried\n")
+		replaced, err := s.command("partition", "retry", group, "0") // It fails until then.
+		return err == nil && strings.Contains(replaced, "due=")
 	}, awaitTimeout, 100*time.Millisecond)
 
 	s.awaitAll()

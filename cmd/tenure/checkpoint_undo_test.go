@@ -207,6 +207,7 @@ func TestUndo_RestoresRandomGroups(t *testing.T) {
 		"checkpoint import GROUP OWN",
 		"checkpoint import GROUP FOREIGN --any-group",
 		"event skip GROUP 0 42",
+		"partition retry GROUP 0",
 		"group delete GROUP",
 	} {
 		group := fmt.Sprintf("%s/undo/%d", []string{"local", "ns.example"}[random.IntN(2)], i)
@@ -259,7 +260,7 @@ func (s *seen) commandTo(stdout io.Writer, line string) result {
 func TestUndo_NothingChangesIfOutputFails(t *testing.T) {
 	t.Parallel()
 	s := see(t)
-	s.put(ordersCheckpoints+"0", `{"sequence_number":41}`)
+	s.put(ordersCheckpoints+"0", `{"sequence_number":41,"retries":"42,due=2100-01-01T00:00:00Z"}`)
 	s.put("/tenure/v1/local/shop/orders/aside/0/7", `{"error":"no database"}`)
 
 	before := s.recordsOf("local/shop/orders")
@@ -271,6 +272,7 @@ func TestUndo_NothingChangesIfOutputFails(t *testing.T) {
 		"checkpoint truncate shop/orders 0 --after 3",
 		"checkpoint import shop/orders " + fileWith(t, `{"group":"shop/orders","partition":"0","absent":true}`),
 		"event skip shop/orders 0 42",
+		"partition retry shop/orders 0",
 		"event forget shop/orders --all",
 		"group delete shop/orders",
 	} {

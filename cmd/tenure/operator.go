@@ -120,7 +120,7 @@ type obstacle struct {
 // goal returns nil if a partition is in the requested state.
 type goal func(*inspect.View, inspect.Partition) *obstacle
 
-// await waits until the given partitions have reached the goal, and prints its progress. It fails after the timeout,
+// await waits until the given partitions have reached the goal, and prints its progress to standard error. It fails after the timeout,
 // or as soon as an obstacle is final. With --timeout 0, it returns immediately.
 func (s *operation) await(ids []string, check goal) error {
 	if s.flags.timeout == 0 {
@@ -142,9 +142,7 @@ func (s *operation) await(ids []string, check goal) error {
 
 		if progress := fmt.Sprintf("%d left (%s): %s", len(left), inspect.Some(left, 8), why.what); progress != printed {
 			printed = progress
-			if err := s.sayf("%s: %s", s.flags.doing, progress); err != nil {
-				return err
-			}
+			s.notef("%s: %s", s.flags.doing, progress)
 		}
 
 		select {

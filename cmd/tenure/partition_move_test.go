@@ -53,8 +53,8 @@ func TestPartitionReleaseAndPin_SucceedWhenPartIsDone(t *testing.T) {
 	// Both commands wait for the worker.
 	release := f.startOperator("partition release orders/billing 0")
 	pin := f.startOperator("partition pin orders/billing 0 --to b")
-	release.says("releasing: 1 left (0): partition 0 is still owned by a, whose handler has not finished")
-	pin.says("pinning: 1 left (0): partition 0 is still owned by a, whose handler has not finished")
+	release.logged("releasing: 1 left (0): partition 0 is still owned by a, whose handler has not finished", 1)
+	pin.logged("pinning: 1 left (0): partition 0 is still owned by a, whose handler has not finished", 1)
 
 	// It finishes the part, which then never has another owner.
 	f.proceed()

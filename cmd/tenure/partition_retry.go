@@ -24,7 +24,8 @@ keep their attempts.
 
 A job's part that waits for its next attempt keeps its attempts. A part that has failed permanently
 gets a fresh set. Parts continue from their checkpoints as soon as a member has capacity, or with the
-job's next run.`
+job's next run.
+` + undoHelp
 
 func (a *app) partitionRetryCommand() *cobra.Command {
 	f := operatorFlags{until: "their handlers have restarted", doing: "retrying", request: "retry"}
@@ -45,6 +46,15 @@ func (s *operation) retry(names []string) error {
 	}
 
 	ids := slices.Compact(slices.Sorted(slices.Values(names)))
+
+	// Only these have records that a retry changes. A handler's backoff is in its owner's memory.
+	withRecords := lists.Filter(ids, func(id string) bool {
+		r := snapshot.RecordsOf(id)
+		return r.Checkpoint.State.Retries != "" || r.Attempts != nil || snapshot.Controls.Finished[id].Failed
+	})
+	if err := s.printRecords(snapshot, withRecords); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
 
 	withEvents, err := s.retryEvents(snapshot, ids)
 	if err != nil {
@@ -74,8 +84,8 @@ func (s *operation) retry(names []string) error {
 		result = saying("is retried when a member starts")
 	}
 
-	if err := s.sayEach("partition", retried, result); err != nil {
-		return err
+	for _, id := range retried {
+		s.notef("partition %s %s", id, result(id))
 	}
 
 	// That these are healthy is no success: their owners may not have reported a failure or a delay yet.

@@ -39,7 +39,7 @@ func TestPartitionRetry_EndsOnlyDelaysOfEvents(t *testing.T) {
 	// The delays end, and the rest of the checkpoint stays.
 	result := s.command("partition", "retry", "shop/orders", "0")
 	result.require(t, exitOK)
-	require.Equal(t, "partition 0 is retried when a member starts\n", result.stdout)
+	require.Equal(t, "partition 0 is retried when a member starts\n", result.stderr)
 	require.Contains(t, s.storedCheckpoint("0"), `"ahead":"41,0,2,5","retries":"42,attempts=2","ledger":"v7"`)
 
 	// Nothing is left to retry.
@@ -61,7 +61,7 @@ func TestPartitionRetry_RetriesSomeAndNamesTheOthers(t *testing.T) {
 	result := s.command("partition", "retry", "shop/orders", "2", "0", "1", "2")
 
 	result.require(t, exitFailure, "are not delayed: 1")
-	require.Equal(t, 2, strings.Count(result.stdout, "is retried"))
+	require.Equal(t, 2, strings.Count(result.stderr, "is retried"))
 	require.NotContains(t, s.storedCheckpoint("0"), "due=")
 	require.JSONEq(t, failed, s.storedCheckpoint("1"))
 	require.NotContains(t, s.storedCheckpoint("2"), "due=")

@@ -172,7 +172,7 @@ fi`
 	}, harness.Timeout, 10*time.Millisecond)
 
 	require.Contains(t, f.operate("partition retry orders/billing 1").stderr, "are not delayed: 1")
-	require.Equal(t, "partition 0 is retried\n", f.operate("partition retry orders/billing 0").stdout)
+	require.Equal(t, "partition 0 is retried\n", f.operate("partition retry orders/billing 0").stderr)
 
 	f.proceed()
 	require.NoError(t, r.ended())
