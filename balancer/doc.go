@@ -50,5 +50,6 @@
 //     changed the record. Return from the handler.
 //   - A checkpoint cannot be read: its partition is not handled. Repair or delete the record, see "tenure doctor".
 //   - Run returns [ErrOwnerInUse]: another live process has the same [Options].OwnerID. Give each process a unique ID.
+//   - Run returns [ErrWrongKind]: the group belongs to a job. Use another group, or delete this one.
 //   - Run returns [ErrAlreadyMember]: the process runs two members in one group. Use a separate group for each handler.
 package balancer

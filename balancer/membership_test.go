@@ -59,7 +59,7 @@ func TestJoin_AllowsOtherProcessWithSameHostAndPID(t *testing.T) {
 		other := processInfo(&m.options)
 		other.OwnerID, other.Instance, other.Process, other.Lacks = "other", "other", "other", f.ids
 		_, err := groups.New(f.make("other", Fixed(), idleHandler).store.Session()).
-			Join(soon(t), f.group, other)
+			Join(soon(t), f.group, groups.Stream, other)
 		require.NoError(t, err)
 		m.run()
 		f.awaitOwned(m.OwnerID(), 1)

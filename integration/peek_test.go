@@ -227,7 +227,8 @@ func TestConsume_TakesOverInSharedGroup(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
 	store, group := openStore(t, s), record.FoldGroup(s.group())
 	other := groups.New(s.store().Session())
-	presence, err := other.Join(t.Context(), group, groups.MemberRecord{OwnerID: "other", Instance: "1", Leaving: true})
+	presence, err := other.Join(t.Context(), group, groups.Stream,
+		groups.MemberRecord{OwnerID: "other", Instance: "1", Leaving: true})
 	require.NoError(t, err)
 	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))
 	s.openReader(new(int64(1)))

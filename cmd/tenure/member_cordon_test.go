@@ -41,9 +41,10 @@ func TestMemberDrain_LetsPartWaitOnlyForMemberThatAcceptsIt(t *testing.T) {
 
 	// Both members of a job are drained, and have released their parts.
 	const job = "/tenure/v1/local/invoices/may/"
+	s.put(job+"control/kind", `{"kind":"job"}`)
 	s.put(job+"control/partitions", `{"partitions":["eu","us"]}`)
 	for _, member := range []string{"a", "b"} {
-		s.put(job+"member/"+member, `{"owner_id":"`+member+`","job":true,"capacity":1}`)
+		s.put(job+"member/"+member, `{"owner_id":"`+member+`","capacity":1}`)
 		s.put(job+"control/drain/"+member, `{}`)
 	}
 

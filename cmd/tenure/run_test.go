@@ -358,6 +358,7 @@ func TestRunJob_RequiresOnExitFinish(t *testing.T) {
 	r.logged("the worker exited with status 0 without being stopped (use --on-exit finish", 1)
 	r.signal(syscall.SIGTERM)
 	require.NoError(t, r.ended())
+	f.operate("group delete orders/billing").require(t, exitOK) // It belongs to a stream now.
 	var done []int
 	for range 2 { // The second job has nothing to do.
 		job := f.run(append([]string{"--on-exit", "finish"}, work...)...)
@@ -365,7 +366,7 @@ func TestRunJob_RequiresOnExitFinish(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, job.ended())
 		require.Contains(t, job.stderr.String(), "job done")
-		done = append(done, bytes.Count(printed, []byte("done after 9\n")))
+		done = append(done, bytes.Count(printed, []byte("done after nothing\n")))
 	}
 	require.Equal(t, []int{4, 0}, done)
 	f.operate("checkpoint reset orders/billing 2 --to sequence:3").require(t, exitOK)

@@ -18,6 +18,9 @@ func jobs() []Defect {
 		{"Each restart retries the failed parts", []build.Edit{
 			edit(job, "job.go", `err != nil || len(found.open) > 0`, `err != nil`),
 		}, Finder{job, "TestRun_EndsAlthoughPartsCrashProcess"}},
+		{"A job joins the group of a stream", []build.Edit{
+			edit("internal/groups", "kind.go", `err == nil && kind != p.kind`, `err == nil && kind == ""`),
+		}, Finder{job, "TestKind_JobIsRefusedByStream"}},
 		{"A job ends although its ledger lacks parts", []build.Edit{
 			edit(job, "ledger.go", `		if !isDone {`, `		if !isDone && false {`),
 		}, Finder{job, "TestLedger_MissingPartsAreReopened"}},

@@ -34,10 +34,11 @@ func TestPictures(t *testing.T) {
 	failing.put("condition/3", map[string]any{"owner_id": owner(1), "count": 3})
 	job := newFakeGroup(t, client, "local/invoices/2026-05")
 	parts := []string{"at", "be", "ch", "de", "dk", "es", "fr", "it", "nl", "pl", "se", "uk"}
+	job.put("control/kind", map[string]any{"kind": "job"})
 	job.put("control/partitions", map[string]any{"partitions": parts})
 	workers := []string{"invoices-2026-05-x2k4p", "invoices-2026-05-q8wzt"}
 	for _, id := range workers {
-		job.put("member/"+id, map[string]any{"owner_id": id, "job": true, "started_at": time.Now()})
+		job.put("member/"+id, map[string]any{"owner_id": id, "started_at": time.Now()})
 		job.put("assignment/"+id, map[string]any{"partitions": []string{}})
 	}
 	job.put("planner/current", map[string]any{"owner_id": workers[0], "since": time.Now()})

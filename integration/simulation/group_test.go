@@ -256,6 +256,7 @@ func (g *group) memberChanged(name, value string) {
 
 	if value != "" {
 		g.named(name).membersCheckBeforeJoining()
+		g.membersStateKind()
 	}
 }
 

@@ -515,6 +515,18 @@ func (m *member) shutdownsSucceed(err error) {
 	}
 }
 
+// A group has no member without the record that keeps members of the other kind out.
+func (g *group) membersStateKind() {
+	want := `{"kind":"stream"}`
+	if g.spec.Kind == kindJob {
+		want = `{"kind":"job"}`
+	}
+
+	if found := g.records["control/kind"]; found != want {
+		g.w.violatedf(nil, "the group has a member, but its kind is %q instead of %q", found, want)
+	}
+}
+
 // When all members have left, no record that belongs to one remains.
 func (g *group) noRecordOutlivesItsMember() {
 	left := g.keys("ownership/", "member/", "planner/", "grace/", "condition/", "consumption/")

@@ -120,7 +120,7 @@ func TestJoin_OneConcurrentSuccessorWins(t *testing.T) {
 		joining.Go(func() {
 			next := memberNamed("a", strconv.Itoa(i))
 			next.Lock = lock.Name()
-			if _, errs[i] = s.Join(ctx, group, next); errs[i] == nil {
+			if _, errs[i] = s.Join(ctx, group, Stream, next); errs[i] == nil {
 				cancel() // The other one would wait until it has seen a renewal.
 			}
 		})

@@ -18,9 +18,9 @@ import (
 // partitions are reserved for a member that is away, or the group has changed since the snapshot.
 var ErrGroupInUse = errors.New("group is in use")
 
-// DeleteGroup deletes all records of a group in one transaction: checkpoints, the list of partitions, controls,
-// skipped events and its tally. It requires that the group has no members or owners, and has not changed since the
-// snapshot. Deleting a group that does not exist does nothing.
+// DeleteGroup deletes all records of a group in one transaction: its kind, checkpoints, the list of partitions,
+// controls, skipped events and its tally. It requires that the group has no members or owners, and has not changed
+// since the snapshot. Deleting a group that does not exist does nothing.
 //
 // It does not delete the keys that [Store.ListForeign] returns.
 //

@@ -51,6 +51,7 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 		"control/changes":    `{"write_id":"x"}`,
 		"control/consumer/x": "{}",
 		"control/finished/0": `{"failed":true}`,
+		"control/kind":       `{"kind":"job"}`,
 		"control/partitions": `{"partitions":["0"]}`,
 		"control/pin/0":      `{"owner_id":"a"}`,
 		"control/attempts/0": `{"count":1}`,

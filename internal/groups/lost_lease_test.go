@@ -37,7 +37,7 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 		return startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
 	}
 	s, sdk := start(from), start(from)
-	_, err := s.Join(ctx, group, memberNamed("a", "1"))
+	_, err := s.Join(ctx, group, Stream, memberNamed("a", "1"))
 	require.NoError(t, err)
 	require.NoError(t, s.KeepGrace(ctx, group, MemberRecord{OwnerID: "a"}, time.Second))
 	require.NoError(t, s.AddPartitions(ctx, group, harness.Partitions(4)))
@@ -102,8 +102,8 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 	}
 	require.Equal(t, []string{
 		"assignment/a", "checkpoint/0", "control/changes", "control/consumer/a", "control/drain/b", "control/exclude/3/b",
-		"control/partitions", "control/pause/3", "ownership/2",
+		"control/kind", "control/partitions", "control/pause/3", "ownership/2",
 	}, names)
-	_, err = copied.Join(ctx, group, memberNamed("a", "2"))
+	_, err = copied.Join(ctx, group, Stream, memberNamed("a", "2"))
 	require.NoError(t, err)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -46,7 +47,10 @@ func (e *OwnerInUseError) Is(target error) bool { return target == ErrOwnerInUse
 type Presence struct {
 	store *Store
 	group tenure.Group
+	kind  Kind
 	key   string
+
+	refusal atomic.Pointer[KindError] // see Refusal
 
 	// These do not change after Join, so reading them needs no lock.
 	ownerID, process string // as in member
@@ -66,10 +70,13 @@ var _ session.Leased = (*Presence)(nil)
 // known to be dead, Join replaces the record and revokes its lease. Otherwise it waits until that record is deleted, or
 // returns [ErrOwnerInUse] once it sees the other process renew its lease.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrOwnerInUse]; [session.ErrNoKeeper];
+// The group must be of the given kind, or have none yet. It then gets this one.
+//
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrOwnerInUse]; [ErrWrongKind];
+// [tenure.ErrCorruptRecord] if the group's kind cannot be decoded; [session.ErrNoKeeper];
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the record may have been put or may still be:
 // a later Join of the same store replaces it; [tenure.ErrPermissionDenied].
-func (s *Store) Join(ctx context.Context, group tenure.Group, member MemberRecord) (*Presence, error) {
+func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member MemberRecord) (*Presence, error) {
 	problems := validate.Group(group)
 	member.validate(problems.At("member"))
 	if err := problems.Err(); err != nil {
@@ -85,6 +92,7 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, member MemberRecor
 	p := &Presence{
 		store:    s,
 		group:    group,
+		kind:     kind,
 		key:      s.Keys.Key(group, record.KindMember, member.OwnerID),
 		ownerID:  member.OwnerID,
 		process:  member.Process,
@@ -162,16 +170,17 @@ func (p *Presence) onCurrentTerm(
 }
 
 // put puts the record on a term's lease, if the key is missing or belongs to this member or to a dead process. It
-// returns an [OwnerInUseError] if the record belongs to a process that may be alive. The caller must hold changing.
+// returns an [OwnerInUseError] if the record belongs to a process that may be alive, and a [KindError] if the
+// group is of the other kind. The caller must hold changing.
 func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 	value := string(record.Encode(p.member))
 	var dead deadMember
 
-	// Change puts the record only if its ModRevision is the one that we have decided on. So of two processes with the
+	// change puts the record only if its ModRevision is the one that we have decided on. So of two processes with the
 	// same owner id, only one replaces a given record, and a delayed copy cannot undo a later update. The first decision
 	// assumes that the record is as we left it, which saves a read.
 	last := &mvccpb.KeyValue{ModRevision: p.revision}
-	revision, err := p.store.Change(ctx, p.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
+	revision, err := p.change(ctx, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
 		stored, err := decodeMember(found.GetValue())
 		storedLease := clientv3.LeaseID(found.GetLease())
 
@@ -214,9 +223,41 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 	return err
 }
 
+// change is [session.Session.Change] for the member's record, and also requires that the group is of the member's kind.
+// If the member checked that afterwards, the planner could already have taken partitions from others for it.
+func (p *Presence) change(
+	ctx context.Context, found *mvccpb.KeyValue, decide func(found *mvccpb.KeyValue) ([]clientv3.Op, error),
+) (revision int64, err error) {
+	kind := p.assumeKind()
+
+	for {
+		ops, err := decide(found)
+		if ops == nil {
+			return 0, err
+		}
+
+		result, err := p.store.Txn.Commit(ctx,
+			append(kind.If, txn.Unchanged(p.key, found.GetModRevision())),
+			append(kind.Then, ops...),
+			[]clientv3.Op{clientv3.OpGet(p.key), clientv3.OpGet(p.kindKey())},
+		)
+
+		if err != nil || result.Succeeded {
+			return result.Revision, err
+		}
+
+		// A compare fails again only if another client has changed one of the two records, so this needs no pause.
+		found = result.Record(0)
+		if kind, err = p.checkKind(result.Record(1)); err != nil {
+			return 0, err
+		}
+	}
+}
+
 // Update changes the member's record.
 //
 // Errors: [ErrOwnerInUse] if another process has replaced the record, which is possible after it was deleted;
+// [ErrWrongKind] if the group was deleted and now has the other kind;
 // [tenure.ErrClosed]; ctx's error, after which the record may have changed or may still change;
 // [tenure.ErrPermissionDenied].
 func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error {
@@ -313,6 +354,12 @@ func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 	}
 
 	err := p.put(ctx, term)
+	if refusal, isRefused := errors.AsType[*KindError](err); isRefused {
+		// An error would only make the store try again. The member must find out, and leave.
+		p.refusal.Store(refusal)
+		return nil
+	}
+
 	if errors.Is(err, ErrOwnerInUse) {
 		p.store.Log.Error("another process has joined with the same owner id while this one had no lease",
 			zap.Stringer("group", p.group), zap.String("owner", p.member.OwnerID), zap.Error(err))
@@ -323,6 +370,10 @@ func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 
 	return err
 }
+
+// Refusal returns an error if the member cannot return to its group: while it had no lease, the group was deleted and
+// given to members of the other kind. The member must call it before it acts under a new lease.
+func (p *Presence) Refusal() *KindError { return p.refusal.Load() }
 
 // Pauses between two checks of another process's lease.
 const (

@@ -35,7 +35,7 @@ func startMember(t *testing.T, client *clientv3.Client, ttl time.Duration) *stor
 
 func join(t *testing.T, s *stores, group tenure.Group, member MemberRecord) *Presence {
 	t.Helper()
-	p, err := s.Join(harness.Context(t), group, member)
+	p, err := s.Join(harness.Context(t), group, Stream, member)
 	require.NoError(t, err)
 	return p
 }
@@ -138,13 +138,13 @@ func TestJoin_RejectsInvalidMember(t *testing.T) {
 		"member.ProcessID":      {OwnerID: "a", Instance: "i", ProcessID: -1},
 		"member.ProgramVersion": {OwnerID: "a", Instance: "i", ProgramVersion: "1.4\xff"},
 	} {
-		_, err := s.Join(harness.Context(t), group, member)
+		_, err := s.Join(harness.Context(t), group, Stream, member)
 		require.ErrorIs(t, err, tenure.ErrInvalidArgument, field)
 		var argument *tenure.ArgumentError
 		require.ErrorAs(t, err, &argument)
 		require.Equal(t, field, argument.Field)
 	}
-	_, err := startStore(t, client, nil, nil).Join(harness.Context(t), group, memberNamed("a", "i"))
+	_, err := startStore(t, client, nil, nil).Join(harness.Context(t), group, Stream, memberNamed("a", "i"))
 	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
 }
 
@@ -187,7 +187,7 @@ func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) 
 	second := startMember(t, client, 10*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	_, err = second.Join(ctx, group, memberNamed("a", "second"))
+	_, err = second.Join(ctx, group, Stream, memberNamed("a", "second"))
 	after := recordAt(t, client, key)
 	if term.Err() != nil {
 		return false
@@ -240,7 +240,7 @@ func TestJoin_DoesNotMistakeElectionForRenewal(t *testing.T) {
 	id := leftBehind(t, client, key, 5)
 	var err error
 	var joining sync.WaitGroup
-	joining.Go(func() { _, err = s.Join(harness.Context(t), group, memberNamed("a", "next")) })
+	joining.Go(func() { _, err = s.Join(harness.Context(t), group, Stream, memberNamed("a", "next")) })
 	for line := range lines {
 		if strings.Contains(line, "waiting to see whether its process is alive") {
 			break
@@ -411,6 +411,11 @@ func TestPresence_WaitsForNewLease(t *testing.T) {
 // unansweredPut makes call put a record at key, and drops the response.
 func (d *distant) unansweredPut(t *testing.T, key string, call func()) (returned *sync.WaitGroup) {
 	t.Helper()
+
+	// Without a kind, the first request of a join would put nothing.
+	_, err := d.direct.Put(harness.Context(t), d.Keys.Control(d.group, controlKind), encodeKind(Stream))
+	require.NoError(t, err)
+
 	before := recordAt(t, d.direct, key)
 	d.road.Proxy.CutToClient()
 	returned = &sync.WaitGroup{}
@@ -427,7 +432,9 @@ func TestJoin_RetriesAfterLostResponse(t *testing.T) {
 	key := d.Keys.Key(d.group, record.KindMember, "a")
 	var err error
 	var p *Presence
-	returned := d.unansweredPut(t, key, func() { p, err = d.Join(harness.Context(t), d.group, memberNamed("a", "i")) })
+	returned := d.unansweredPut(t, key, func() {
+		p, err = d.Join(harness.Context(t), d.group, Stream, memberNamed("a", "i"))
+	})
 	d.road.LoseConnection()
 	returned.Wait()
 	require.NoError(t, err)
@@ -445,7 +452,7 @@ func TestJoin_OwnAbandonedRecordIsNotDuplicate(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
-	returned := d.unansweredPut(t, key, func() { _, err = d.Join(ctx, d.group, memberNamed("a", "given up")) })
+	returned := d.unansweredPut(t, key, func() { _, err = d.Join(ctx, d.group, Stream, memberNamed("a", "given up")) })
 	cancel()
 	returned.Wait()
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
@@ -480,12 +487,12 @@ func TestJoin_ReturnsWhenStoreCloses(t *testing.T) {
 	leftBehind(t, client, s.Keys.Key(group, record.KindMember, "a"), 600)
 	errs := make(chan error, 1)
 	go func() {
-		_, err := s.Join(context.Background(), group, memberNamed("a", "i"))
+		_, err := s.Join(context.Background(), group, Stream, memberNamed("a", "i"))
 		errs <- err
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	_, err := s.Join(ctx, group, memberNamed("a", "ii"))
+	_, err := s.Join(ctx, group, Stream, memberNamed("a", "ii"))
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.NoError(t, s.Close(harness.Context(t)))
 	require.ErrorIs(t, <-errs, tenure.ErrClosed)

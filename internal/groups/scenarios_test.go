@@ -148,7 +148,7 @@ func TestScenario_ProcessDies(t *testing.T) {
 func TestScenario_OperatorDrainsMember(t *testing.T) {
 	s := newScenario(t)
 	a := s.process("a")
-	_, err := a.store.Join(harness.Context(t), s.group, MemberRecord{OwnerID: "a", Instance: "1", Weight: 1})
+	_, err := a.store.Join(harness.Context(t), s.group, Stream, MemberRecord{OwnerID: "a", Instance: "1", Weight: 1})
 	require.NoError(t, err)
 	require.NoError(t, a.store.AddPartitions(harness.Context(t), s.group, []string{"1", "0"}))
 
@@ -158,6 +158,7 @@ func TestScenario_OperatorDrainsMember(t *testing.T) {
 	s.requireKeys(`
 		control/changes {}
 		control/drain/a {"reason":"kernel update","set_by":"ann"}
+		control/kind {"kind":"stream"}
 		control/partitions {"partitions":["0","1"]}
 		member/a {"owner_id":"a","instance":"1","weight":1,"capacity":0} on the lease of a
 	`)
@@ -165,6 +166,7 @@ func TestScenario_OperatorDrainsMember(t *testing.T) {
 	require.NoError(t, operator.RemoveControl(harness.Context(t), s.group, Drain, "a"))
 	s.requireKeys(`
 		control/changes {}
+		control/kind {"kind":"stream"}
 		control/partitions {"partitions":["0","1"]}
 		member/a {"owner_id":"a","instance":"1","weight":1,"capacity":0} on the lease of a
 	`)

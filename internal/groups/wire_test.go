@@ -33,7 +33,7 @@ func TestVectors_Members(t *testing.T) {
 		func(v vectors.MemberRecord) MemberRecord {
 			return MemberRecord{
 				OwnerID: v.OwnerID, Instance: v.Instance, Weight: v.Weight, Capacity: v.Capacity, StartedAt: v.StartedAt,
-				Leaving: v.Leaving, Health: Health(v.Health), CheckError: v.CheckError, Job: v.Job, Command: v.Command,
+				Leaving: v.Leaving, Health: Health(v.Health), CheckError: v.CheckError, Command: v.Command,
 				Lacks: v.Lacks, Overdue: v.Overdue, Lock: v.Lock, Replaced: v.Replaced, Process: v.Process, Host: v.Host,
 				ProcessID: v.ProcessID, Program: v.Program, TenureVersion: v.TenureVersion, ProgramVersion: v.ProgramVersion,
 			}

@@ -47,7 +47,7 @@ func All() []Case {
 	return []Case{
 		{Group: "planner/blocked", records: with(group(none), "assignment/b", ""),
 			Cause: "the planner a does not act: it has assigned nothing to b", Next: "Restart a so that another"},
-		{Group: "part/hangs", records: with(group(none), "member/a", member("a", `,"job":true`),
+		{Group: "part/hangs", records: with(group(none), "control/kind", `{"kind":"job"}`,
 			"condition/0", `{"owner_id":"a","count":2,"seconds":240}`),
 			Cause: "its handler has run for over 4m00s, on try 3", Next: "tenure partition release local/part/hangs 0 --force"},
 		{Group: "record/unleased", records: with(group(none), "member/c", member("c", ""), "assignment/c", none),

@@ -101,7 +101,6 @@ type MemberRecord struct {
 	Leaving    bool      `json:"leaving"`
 	Health     string    `json:"health"`
 	CheckError string    `json:"check_error"`
-	Job        bool      `json:"job"`
 	Command    string    `json:"command"`
 	Lacks      []string  `json:"lacks"`
 	Overdue    []string  `json:"overdue"`

@@ -39,7 +39,7 @@ func TestChanges_ReportHowMemberLeft(t *testing.T) {
 // The history includes failures and finished parts, even if no owner changes.
 func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 	t.Parallel()
-	members := map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}}
+	members := map[string]groups.MemberRecord{"a": {OwnerID: "a"}}
 	owned := map[string]tenure.Ownership{"0": {OwnerID: "a"}}
 	failures := func(count int) map[string]groups.Failure {
 		return map[string]groups.Failure{"0": {OwnerID: "a", Count: count, Error: "no database"}}
@@ -54,6 +54,7 @@ func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 		{Controls: ended(groups.Control{})},
 	} {
 		s.Members = members
+		s.Controls.Kind = groups.Job
 		h.Add(&s, time.Now())
 	}
 	var texts []string

@@ -91,7 +91,7 @@ func TestSuspect_OwnsLastPartsOfJob(t *testing.T) {
 
 	// Member b has no part, so nothing shows that it would do better.
 	s := groupOwnedBy("a", "")
-	s.Members["a"] = groups.MemberRecord{OwnerID: "a", Job: true}
+	s.Controls.Kind = groups.Job
 	failOnOwner(s, "0")
 	require.Empty(t, suspectsOf(s))
 

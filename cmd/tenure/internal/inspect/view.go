@@ -106,7 +106,8 @@ func (v *View) setStates() {
 		p := &v.Partitions[i]
 		state := p.Condition.State
 
-		isBroken := len(p.Corrupt) > 0 || state == Failing || state == Failed
+		isStopped := state == Finished && v.Snapshot.Controls.Kind == groups.Stream
+		isBroken := len(p.Corrupt) > 0 || state == Failing || state == Failed || isStopped
 		needsOwner := state == Unowned && !scaledToZero
 		p.NeedsAttention = isBroken || needsOwner
 		g.NeedsAttention = g.NeedsAttention || p.NeedsAttention
@@ -159,7 +160,7 @@ func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 		return Finding{Severity: Note, What: "no running SDK client has written its checkpoint",
 			Do: "A client that reads a fixed partition shows up with its first checkpoint. If the partition has events, " +
 				"start its process."}
-	case present == 0 && isJob(s):
+	case present == 0 && s.IsJob():
 		return Finding{Severity: Warning, What: "the job has no members",
 			Do: "Run the job again. It continues with the parts that are left."}
 	case present == 0:

@@ -143,7 +143,8 @@ func TestFindings_DatabaseRestore(t *testing.T) {
 func TestCondition_SlowJobPart(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
-		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}},
+		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a"}},
+		Controls:    groups.Controls{Kind: groups.Job},
 		Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "a"}},
 		Failures:    map[string]groups.Failure{"7": {OwnerID: "a", Count: 2, Seconds: 240}},
 		Assignments: assigned("a"),
@@ -245,7 +246,7 @@ func TestCondition_ExplainsUnownedPartition(t *testing.T) {
 		"failed: no database": {
 			Controls: groups.Controls{Finished: map[string]groups.Control{"7": {Failed: true, Error: "no database"}}},
 		},
-		"waiting": {Members: map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}}},
+		"waiting": {Members: member("a"), Controls: groups.Controls{Kind: groups.Job}},
 		"unowned: listed by b, but not by a": {
 			Members: map[string]groups.MemberRecord{"a": {Lacks: []string{"7"}}, "b": {}}, Assignments: assigned("a"),
 		},
@@ -313,10 +314,11 @@ func TestWrap(t *testing.T) {
 func TestView_JobProgress(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
-		Members:    map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}},
+		Members:    map[string]groups.MemberRecord{"a": {OwnerID: "a"}},
 		Ownerships: map[string]tenure.Ownership{"2": {OwnerID: "a"}},
 		Planner:    groups.PlannerRecord{OwnerID: "a"},
 		Controls: groups.Controls{
+			Kind:       groups.Job,
 			Partitions: []string{"0", "1", "2", "3"}, Finished: map[string]groups.Control{"0": {}, "1": {Failed: true}},
 		},
 	}

@@ -173,7 +173,7 @@ func TestRenewal_HungOwnerYieldsToMembers(t *testing.T) {
 
 		slow := f.start("slow", "go")
 		member := groups.New(f.newLeasedStore().Session())
-		_, err := member.Join(f.ctx, testGroup, groups.MemberRecord{OwnerID: "member", Instance: "1"})
+		_, err := member.Join(f.ctx, testGroup, groups.Stream, groups.MemberRecord{OwnerID: "member", Instance: "1"})
 		require.NoError(f, err)
 		for range 3 {
 			slow.take("1")

@@ -32,7 +32,7 @@ const (
 
 var (
 	errExited = errors.New("the worker exited with status 0 without being stopped " +
-		"(use --on-exit finish for workers that exit when their work is done)")
+		"(use --on-exit finish and a new --group for workers that exit when their work is done)")
 	errUnreported = errors.New(`the worker exited with status 0 without being stopped, and has not written ` +
 		`{"done":true} to descriptor 3, as --interruptible requires`)
 )
