@@ -1,10 +1,8 @@
 package planner
 
 import (
-	"cmp"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/plan"
@@ -181,7 +179,7 @@ func (s *state) losses(ownerID string, w wanted) []groups.Handover {
 
 			reason = s.reasonFor(id, ownerID)
 		case isPaused:
-			reason = strings.TrimSuffix("paused by "+cmp.Or(pause.SetBy, "an operator")+": "+pause.Reason, ": ")
+			reason = pause.PausedBy()
 		default:
 			reason = "no member accepts it"
 		}
