@@ -271,6 +271,8 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 
 	defer m.Close()
 
+	m.Recall(ctx, s)
+
 	reported := make(map[tenure.Group]*Snapshot)
 	for {
 		began := time.Now()

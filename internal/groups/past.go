@@ -92,16 +92,25 @@ func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot)
 	}
 }
 
-// Recall is [Store.Recall] for the mirror of a group, which would otherwise know its Past only after [QuietAfter].
+// Recall is [Store.Recall] for the groups of a mirror, which would otherwise know their Past only after [QuietAfter].
 func (m *Mirror) Recall(ctx context.Context, s *Store) {
-	now := *m.Snapshot()
-	s.Recall(ctx, QuietAfter, &now)
+	// The mirror's snapshots are shared, and must not be modified.
+	m.mu.Lock()
+	var all []*Snapshot
+	for _, r := range m.all {
+		all = append(all, new(*r.snapshot()))
+	}
+	m.mu.Unlock()
+
+	s.Recall(ctx, QuietAfter, all...)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if r := m.all[m.group]; r.past.Revision == 0 {
-		r.past.Past = now.Past
-		r.view = nil
+	for _, recalled := range all {
+		if r := m.all[recalled.Group]; r.past.Revision == 0 {
+			r.past.Past = recalled.Past
+			r.view = nil
+		}
 	}
 }
