@@ -123,7 +123,7 @@ func TestCheckpointReset_ReplaysIdlePartition(t *testing.T) {
 		from    int64
 		why     string
 	}{
-		{"checkpoint reset orders/billing 0 --to sequence:4 --force", 4, "set its checkpoint to 4"},
+		{"checkpoint reset orders/billing 0 --to sequence:4 --force", 4, "set its checkpoint to sequence:4"},
 		{"partition release orders/billing 0 --force", 4, "an operator has released it by force"},
 		{"checkpoint delete orders/billing 0 --force", 0, "an operator has reset it: its checkpoint was deleted"},
 	} {

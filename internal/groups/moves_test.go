@@ -102,7 +102,7 @@ func TestListMoves_ReportsWhoEndedOwnership(t *testing.T) {
 	replay := r.at(0, 5)
 	replay.OwnerID = "ann@laptop"
 	take(replay)
-	require.Equal(t, "an operator has reset it: ann@laptop set its checkpoint to 5", latest().Reason)
+	require.Equal(t, "an operator has reset it: ann@laptop set its checkpoint to sequence:5", latest().Reason)
 	require.WithinDuration(t, time.Now(), latest().LastModifiedTime, time.Minute)
 	claim()
 	take(tenure.Checkpoint{Group: r.group, PartitionID: "0"})
@@ -118,7 +118,7 @@ func TestListMoves_ReportsWhoEndedOwnership(t *testing.T) {
 	skip.OwnerID = "bob@laptop"
 	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), unowned, []tenure.Checkpoint{skip}, nil))
 	claim()
-	require.Equal(t, "it was unowned, after bob@laptop had set its checkpoint to 9", latest().Reason)
+	require.Equal(t, "it was unowned, after bob@laptop had set its checkpoint to sequence:9", latest().Reason)
 	_, err := r.client.Revoke(harness.Context(t), leaseOf(t, r.owner))
 	require.NoError(t, err)
 	require.Equal(t, "the lease of "+owner+" ended", latest().Reason)

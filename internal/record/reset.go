@@ -35,5 +35,5 @@ func SetTo(c tenure.Checkpoint) string {
 		return "set its checkpoint to earliest"
 	}
 
-	return "set its checkpoint to " + strconv.FormatInt(c.Position.SequenceNumber(), 10)
+	return "set its checkpoint to sequence:" + strconv.FormatInt(c.Position.SequenceNumber(), 10)
 }

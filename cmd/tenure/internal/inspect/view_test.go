@@ -229,7 +229,7 @@ func TestCondition_ExplainsUnownedPartition(t *testing.T) {
 		"unowned: a has not claimed it yet": {
 			Members: member("a"), Planner: planned, Assignments: assigned("a"),
 		},
-		"reset: eve@desk set its checkpoint to 4, and a first stops the old handler": {
+		"reset: eve@desk set its checkpoint to sequence:4, and a first stops the old handler": {
 			Members: member("a"), Planner: planned,
 			Assignments: map[string]groups.Assignment{"a": {Partitions: []string{"7"}, Revision: 100}},
 			Checkpoints: map[string]tenure.Checkpoint{"7": {
