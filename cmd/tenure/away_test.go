@@ -27,6 +27,10 @@ func TestTop_ReportsUnreachableEtcd(t *testing.T) {
 	top.shows("8 partitions, 4 owned")
 	etcd.Silence()
 	top.shows("etcd has not responded for")
+
+	// The command logs the outage too, which would garble the screen.
+	require.NotContains(t, top.text(), "will retry")
+
 	etcd.Heal(faultproxy.DropHeld)
 	top.shows("8 partitions, 4 owned")
 }

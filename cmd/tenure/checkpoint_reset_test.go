@@ -39,7 +39,7 @@ func TestCheckpointReset_RequiresUnownedPartitions(t *testing.T) {
 	require.Contains(t, r.stdout, `"partition":"0","sequence_number":41,"offset":"8589934592"`)
 	require.Regexp(t, `(?m)^0 +- +abc `, list())
 	shown := s.command("partition", "list", "orders/billing").stdout
-	require.Regexp(t, `(?m)^0 +- +- +- +\d+s`, shown, "it has no owner")
+	require.Regexp(t, `(?m)^0 +- +- +- +abc +\d+s`, shown, "it has no owner")
 
 	r = s.command("checkpoint", "delete", "orders/billing", "3", "11")
 	r.require(t, exitOK)

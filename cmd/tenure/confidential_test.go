@@ -93,7 +93,7 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 	s.requireConfidential("job", "moves", "failed permanently")
 	for name, log := range map[string]*syncBuffer{"source": sourceLog, "lag": lagLog} {
 		s.await(name+" is logged", func() bool { return strings.Contains(log.String(), marker) })
-		s.crawl(name, "state", `"partition_id":"0"`)
+		s.crawl(name, "state", `"partition":"0"`)
 	}
 	s.operate("event skip fails/event 0 7").require(t, exitOK)
 	require.Contains(t, s.operate("event list fails/event").stdout, marker)

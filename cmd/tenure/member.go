@@ -54,7 +54,7 @@ func (a *app) memberShowCommand() *cobra.Command {
 type memberDetails struct {
 	inspect.MemberView
 
-	Owns []inspect.Partition `json:"owns"`
+	Owns []inspect.Partition `json:"partition_list"`
 }
 
 func (v *view) member(args []string) error {

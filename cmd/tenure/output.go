@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"sync"
@@ -99,16 +98,9 @@ func (v *view) print(value any, write func(*inspect.Page)) error {
 func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
 	page := inspect.Page{Width: widthOf(a.stdout)}
 	if f.output == outputJSON {
-		encoder := json.NewEncoder(screen.QuotingIntegers(&page))
-		encoder.SetEscapeHTML(false)
-
 		// --watch prints one object per line.
-		if !f.watch {
-			encoder.SetIndent("", "  ")
-		}
-
-		if err := encoder.Encode(value); err != nil {
-			return fmt.Errorf("encode: %w", err)
+		if err := screen.WriteJSON(&page, value, !f.watch); err != nil {
+			return err
 		}
 	} else {
 		write(&page)

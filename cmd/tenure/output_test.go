@@ -85,7 +85,7 @@ func (s *seen) put(key, value string) {
 	s.t.Helper()
 	lease := clientv3.LeaseID(0)
 	kind := path.Base(path.Dir(key))
-	if slices.Contains([]string{"ownership", "member", "grace", "planner", "condition"}, kind) {
+	if slices.Contains([]string{"ownership", "member", "grace", "planner", "condition", "consumption"}, kind) {
 		lease = s.lease
 	}
 	_, err := s.client.Put(s.t.Context(), key, value, clientv3.WithLease(lease))
@@ -170,5 +170,5 @@ func TestOutput_WatchPrintsChanges(t *testing.T) {
 	})
 	var change map[string]any
 	require.NoError(t, json.Unmarshal([]byte(lines[0]), &change))
-	require.Equal(t, "pod-11", change["member"])
+	require.Equal(t, "pod-11", change["owner_id"])
 }

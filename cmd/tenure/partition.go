@@ -28,7 +28,7 @@ func (a *app) partitionCommand() *cobra.Command {
 }
 
 const partitionListHelp = `List a group's partitions with their owners, checkpoints, pins and pauses.
-"-o wide" adds the reasons.
+"-o wide" adds the reasons, and the offsets of checkpoints that also have a sequence number.
 
 LAG is the number of events after the checkpoint. Owners measure it every 30 s if their stream
 reports a lag. With --source, the command asks the stream itself, even for unowned partitions.
@@ -75,8 +75,6 @@ func (v *view) partitions(source *consume.Flags) error {
 		}
 
 		group = group.Measure(lags, nil)
-	} else {
-		group = group.Measure(v.snapshot.Lags(), nil)
 	}
 
 	return v.print(group.Partitions, func(page *inspect.Page) {

@@ -260,7 +260,7 @@ func (p *play) operate(subcommand string, args ...string) {
 
 // partition is a row of "tenure partition list".
 type partition struct {
-	ID        string `json:"partition_id"`
+	ID        string `json:"partition"`
 	Owner     string `json:"owner_id"`
 	Claim     int64  `json:"revision"`
 	Condition struct{ State, Error string }

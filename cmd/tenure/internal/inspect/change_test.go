@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -60,7 +61,7 @@ func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 	var texts []string
 	for _, c := range h.Live(nil, time.Now()).Changes {
 		if c.Partition != "" {
-			texts = append(texts, c.Text+" ["+cell(c.Condition)+"]")
+			texts = append(texts, c.Text+" ["+cmp.Or(c.Condition, &Condition{State: "-"}).State+"]")
 		}
 	}
 	require.Equal(t, []string{

@@ -19,7 +19,7 @@ const (
 
 // History tracks a group over time, for live screens. The zero value is ready to use.
 type History struct {
-	latest  func() *View // without lags and rates, computed at the first call
+	latest  func() *View // without rates, computed at the first call
 	names   func() Names // likewise
 	last    *groups.Snapshot
 	rates   rates
@@ -56,7 +56,7 @@ func (h *History) Add(s *groups.Snapshot, now time.Time) {
 	h.names = sync.OnceValue(func() Names { return ShortNames(s) })
 }
 
-// Latest returns the view of the latest snapshot, without lags and rates.
+// Latest returns the view of the latest snapshot, without rates.
 func (h *History) Latest() *View { return h.latest() }
 
 // Snapshot returns the latest snapshot.

@@ -5,15 +5,34 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
 func TestMeasure_HasNoTotalWhileAnyLagIsUnknown(t *testing.T) {
-	v := &View{Snapshot: &groups.Snapshot{}, Partitions: []Partition{{ID: "0"}, {ID: "1"}}}
-	v.Lag = UnknownLag
+	s := &groups.Snapshot{Controls: groups.Controls{Partitions: []string{"0", "1"}}}
 
-	require.Negative(t, v.Measure(map[string]*int64{"0": new(int64)}, nil).Lag)
+	require.Negative(t, New(s).Measure(map[string]*int64{"0": new(int64)}, nil).Lag)
 
-	v.Partitions[1].Condition.State = Finished
-	require.Zero(t, v.Measure(map[string]*int64{"0": new(int64)}, nil).Lag)
+	s.Controls.Finished = control("1", "")
+	require.Zero(t, New(s).Measure(map[string]*int64{"0": new(int64)}, nil).Lag)
+}
+
+// With --source, the stream's lag replaces the published one, which may be 30 s old.
+func TestMeasure_ReplacesPublishedLag(t *testing.T) {
+	s := groupOwnedBy("a", "a")
+	s.Consumptions = map[string]groups.Consumption{"a": {Lags: map[string]groups.Lag{"0": {}, "1": {Events: 5}}}}
+
+	// Only partition 1 has a recent checkpoint.
+	s.Checkpoints = map[string]tenure.Checkpoint{"1": {OwnerID: "a"}}
+	s.Written = map[string]int64{"1": 9}
+	s.Past.Revision = 8
+
+	published := New(s)
+	require.Empty(t, published.Partitions[0].State)
+	require.Equal(t, int64(5), published.Lag)
+
+	measured := published.Measure(map[string]*int64{"0": new(int64(3)), "1": new(int64(4))}, nil)
+	require.Equal(t, Quiet, measured.Partitions[0].State)
+	require.Equal(t, int64(7), measured.Lag)
 }

@@ -64,7 +64,7 @@ func (t *Table) Named(names Names) Table {
 // Fit drops the least important columns, but never keep, until the table fits in width. The WHY column is not counted,
 // because its width is unbounded.
 func (t *Table) Fit(width int, keep string) {
-	for _, head := range []string{"WEIGHT", "LOAD", "SINCE", "SEQUENCE", "VERSION", "RATE"} {
+	for _, head := range []string{"WEIGHT", "OFFSET", "LOAD", "SINCE", "SEQUENCE", "VERSION", "RATE"} {
 		if t.Width() <= width {
 			return
 		}

@@ -22,16 +22,21 @@ type View struct {
 	Partitions []Partition  // sorted, see [Natural]
 	Members    []MemberView // likewise
 
-	// Lag is the total lag, excluding paused partitions. It is [UnknownLag] until [View.Measure] adds lags.
+	// Lag is the total lag, excluding paused partitions. It is [UnknownLag] unless all others are known.
 	Lag int64
 
 	// Rate is the number of events that the group handles per second, or [UnknownRate].
 	Rate float64
 
 	unassigned Finding // about partitions that are not assigned to any member
+
+	// unmeasured is the view without lags, from which [View.Measure] starts. Otherwise a partition that one lag has
+	// shown to be idle could not become [Quiet] again with another.
+	unmeasured *View
 }
 
-// New returns the view of a snapshot, without lags and rates. The snapshot must include checkpoints.
+// New returns the view of a snapshot, with the lags that the owners have published, and without rates. The snapshot
+// must include checkpoints.
 func New(s *groups.Snapshot) *View {
 	v := &View{Snapshot: s, Members: membersOf(s), Lag: UnknownLag, Rate: UnknownRate}
 	v.unassigned = whyUnassigned(s, v.Members)
@@ -40,16 +45,16 @@ func New(s *groups.Snapshot) *View {
 
 	v.addLoads()
 	v.markSuspects()
-	v.setStates()
+	v.unmeasured = v
 
-	return v
+	return v.Measure(s.Lags(), nil)
 }
 
-// Measure returns a copy of the view with the given per-partition lags and rates. Either may be nil.
+// Measure returns a copy of the view with these per-partition lags and rates instead of its own. Either may be nil.
 func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
-	measured := *v
-	measured.Partitions = slices.Clone(v.Partitions)
-	measured.Members = slices.Clone(v.Members)
+	measured := *v.unmeasured
+	measured.Partitions = slices.Clone(measured.Partitions)
+	measured.Members = slices.Clone(measured.Members)
 
 	for id, lag := range lags {
 		if _, paused := v.Snapshot.Controls.Paused[id]; !paused {
@@ -84,11 +89,15 @@ func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 		byOwner[p.OwnerID] = append(byOwner[p.OwnerID], p.Rate)
 	}
 
-	for i := range measured.Members {
-		measured.Members[i].Rate = sumRates(byOwner[measured.Members[i].OwnerID])
+	// Otherwise a member without partitions would have the only known rate.
+	if rates != nil {
+		for i := range measured.Members {
+			measured.Members[i].Rate = sumRates(byOwner[measured.Members[i].OwnerID])
+		}
+
+		measured.Rate = sumRates(all)
 	}
 
-	measured.Rate = sumRates(all)
 	measured.setStates()
 
 	return &measured

@@ -72,7 +72,7 @@ func (g *Groups) count() int {
 	return g.updates
 }
 
-// Of returns the latest view of a group without lags and rates, or nil if there is none.
+// Of returns the latest view of a group without rates, or nil if there is none.
 func (g *Groups) Of(group tenure.Group) *inspect.View {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -84,7 +84,7 @@ func (g *Groups) Of(group tenure.Group) *inspect.View {
 	return nil
 }
 
-// All returns the latest views of all groups without lags and rates, sorted by their names.
+// All returns the latest views of all groups without rates, sorted by their names.
 func (g *Groups) All() (all []*inspect.View) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -47,8 +47,8 @@ func collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
 	gauge(to, "group_partitions_failing", "Partitions of the group whose handlers fail.", float64(sum.Failing), of)
 	gauge(to, "group_partitions_paused", "Partitions of the group that are paused.", float64(sum.Paused), of)
 
-	if sum.Finished+sum.Waiting > 0 {
-		gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished-sum.Failed), of)
+	if sum.Job {
+		gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished), of)
 		gauge(to, "group_parts_failed", "Parts of the job that have failed permanently.", float64(sum.Failed), of)
 	}
 

@@ -5,7 +5,6 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"embed"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -148,10 +147,9 @@ func (p *Page) latest(group tenure.Group) state {
 
 	var text bytes.Buffer
 	compressed := gzip.NewWriter(&text)
-	encoder := json.NewEncoder(screen.QuotingIntegers(compressed))
 
 	// Plain values always encode.
-	_ = errors.Join(encoder.Encode(shown), compressed.Close())
+	_ = errors.Join(screen.WriteJSON(compressed, shown, false), compressed.Close())
 	now.text = text.Bytes()
 	now.etag = fmt.Sprintf(`"%x"`, sha256.Sum256(now.text))
 	now.minTTL = min(cacheFactor*time.Since(now.at), maxCacheTime)
@@ -168,7 +166,7 @@ func (p *Page) latest(group tenure.Group) state {
 
 func writeJSON(response http.ResponseWriter, value any) {
 	response.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(response).Encode(value) //nolint:errchkjson // The client may have disconnected.
+	_ = screen.WriteJSON(response, value, false) // The client may have disconnected.
 }
 
 // content is what a page shows.

@@ -1,57 +1,41 @@
 package screen
 
 import (
-	"bytes"
+	"fmt"
 	"io"
 	"strconv"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+	jsonv1 "github.com/go-json-experiment/json/v1"
 
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// QuotingIntegers returns a writer that quotes the integers in JSON that are beyond 2^53-1, because JavaScript and jq
-// would round them. Each write must consist of complete JSON values.
-func QuotingIntegers(w io.Writer) io.Writer { return quoting{to: w} }
-
-type quoting struct{ to io.Writer }
-
-func (q quoting) Write(text []byte) (int, error) {
-	if _, err := q.to.Write(QuoteIntegers(text)); err != nil {
-		return 0, err //nolint:wrapcheck // It is the writer's own error.
+// WriteJSON writes a value as JSON for scripts, followed by a line break. A nil list is [] and a nil map is {}, because
+// a script could not iterate over null. Without indent, the value takes one line.
+func WriteJSON(w io.Writer, value any, indent bool) error {
+	options := []json.Options{
+		// Omit empty values and replace invalid UTF-8 as package encoding/json does.
+		jsonv1.DefaultOptionsV1(),
+		json.FormatNilSliceAsNull(false),
+		json.FormatNilMapAsNull(false),
+		json.WithMarshalers(Integers()),
+		jsontext.EscapeForHTML(false),
 	}
 
-	return len(text), nil
-}
-
-// QuoteIntegers returns JSON in which the integers beyond 2^53-1 are strings. All other bytes are unchanged.
-func QuoteIntegers(text []byte) []byte {
-	decoder := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true))
-	var quoted []byte
-	copied := 0
-
-	for {
-		token, err := decoder.ReadToken()
-		if err != nil {
-			return append(quoted, text[copied:]...)
-		}
-
-		if token.Kind() != jsontext.KindNumber {
-			continue
-		}
-
-		digits := token.String()
-		if n, isInteger := record.ParseInteger(digits); isInteger && !record.IsSafe(n) {
-			end := int(decoder.InputOffset())
-			quoted = append(quoted, text[copied:end-len(digits)]...)
-			quoted = record.AppendInteger(quoted, n)
-			copied = end
-		}
+	if indent {
+		options = append(options, jsontext.WithIndent("  "))
 	}
+
+	if err := json.MarshalEncode(jsontext.NewEncoder(w, options...), value); err != nil {
+		return fmt.Errorf("encode: %w", err)
+	}
+
+	return nil
 }
 
-// Integers returns marshalers that quote the integers beyond 2^53-1.
+// Integers returns marshalers that quote the integers beyond 2^53-1, because JavaScript and jq would round them.
 func Integers() *json.Marshalers {
 	return json.JoinMarshalers(
 		json.MarshalToFunc(func(to *jsontext.Encoder, n int64) error {

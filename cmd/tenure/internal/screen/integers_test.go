@@ -1,16 +1,34 @@
 package screen
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-func TestQuoteIntegers_ChangesOnlyUnsafeIntegers(t *testing.T) {
-	const unchanged = `{"9007199254740993": ["at 9007199254740993", 9007199254740991, 1e30, 0.9007199254740993, `
+func written(t *testing.T, value any) string {
+	t.Helper()
 
-	quoted := QuoteIntegers([]byte(unchanged + "9007199254740992, -9007199254740993]}\n"))
+	var text strings.Builder
+	require.NoError(t, WriteJSON(&text, value, false))
 
-	//nolint:testifylint // The whitespace must be unchanged too.
-	require.Equal(t, unchanged+`"9007199254740992", "-9007199254740993"]}`+"\n", string(quoted))
+	return text.String()
+}
+
+func TestWriteJSON_QuotesOnlyUnsafeIntegers(t *testing.T) {
+	values := []any{"at 9007199254740993", int64(1<<53 - 1), 1e30, 0.5, int64(1 << 53), new(int64(-1<<53 - 1))}
+
+	const want = `["at 9007199254740993",9007199254740991,1e+30,0.5,"9007199254740992","-9007199254740993"]` + "\n"
+	require.Equal(t, want, written(t, values))
+}
+
+func TestWriteJSON_WritesNoNull(t *testing.T) {
+	var value struct {
+		List []string       `json:"list"`
+		Map  map[string]int `json:"map"`
+	}
+
+	require.JSONEq(t, `{"list":[],"map":{}}`, written(t, value))
+	require.Equal(t, "[]\n", written(t, value.List))
 }

@@ -172,7 +172,7 @@ const load = { title: "Load", number: true, wide: true, by: (r) => r.load?.share
 const ownerText = ({ owner_id: id }) => id && `${nameOf(id)} ${id}`; // The filter finds both.
 const written = (p) => time(p.checkpoint?.last_modified_time);
 const partitions = new Table($("#partitions"), [
-  { title: "Partition", text: (p) => p.partition_id, fill: (cell, p) => linkTo(`#/${group}/${encodeURIComponent(p.partition_id)}`)(cell, p.partition_id) },
+  { title: "Partition", text: (p) => p.partition, fill: (cell, p) => linkTo(`#/${group}/${encodeURIComponent(p.partition)}`)(cell, p.partition) },
   { title: "Owner", class: "owner", text: (p) => ownerText(p), fill: (cell, p) => withSwatch(cell, p.owner_id, nameOf(p.owner_id) || "–") },
   { title: "Since", number: true, wide: true, by: (p) => time(p.since), text: (p) => ago(time(p.since)) },
   { title: "Events/s", number: true, by: (p) => p.rate, text: (p) => count(p.rate) },
@@ -181,14 +181,14 @@ const partitions = new Table($("#partitions"), [
   { title: "Checkpoint", number: true, wide: true, by: (p) => -written(p), text: (p) => ago(written(p)) || "–" },
   { title: "State", class: "state", text: (p) => p.state ?? "" },
   { title: "Why", wide: true, class: "why", text: (p) => p.why },
-], "partition_id", (p) => (p.needs_attention ? 0 : p.ended ? 2 : 1));
+], "partition", (p) => (p.needs_attention ? 0 : p.ended ? 2 : 1));
 const members = new Table($("#members"), [
   { title: "Member", class: "owner", text: ownerText, fill: (cell, m) => withSwatch(cell, m.owner_id, nameOf(m.owner_id)) },
   { title: "Partitions", number: true, by: (m) => m.partitions.length, text: (m) => count(m.partitions.length) },
   load,
   { title: "Since", number: true, wide: true, by: (m) => time(m.since), text: (m) => ago(time(m.since)) },
   { title: "State", text: (m) => m.state },
-  { title: "Why", wide: true, class: "why", text: (m) => m.controls?.[0].reason ?? "" },
+  { title: "Why", wide: true, class: "why", text: (m) => m.controls[0]?.reason ?? "" },
   { title: "Host", wide: true, text: (m) => (m.owner_id.startsWith(m.host) || nameOf(m.owner_id).includes("/") ? "" : m.host ?? "") },
   { title: "Version", wide: true, text: (m) => m.program_version ?? "" },
   { title: "Tenure", wide: true, text: (m) => m.tenure_version ?? "" },
@@ -201,18 +201,18 @@ const marked = { failing: "failing", failed: "failed", finished: "done" };
 let minutes = 2;
 let layout = null;
 const noteOwner = (p, first, began) => {
-  const spans = past.get(p.partition_id) || [], owner = p.owner_id;
-  if (!past.has(p.partition_id)) past.set(p.partition_id, spans);
+  const spans = past.get(p.partition) || [], owner = p.owner_id;
+  if (!past.has(p.partition)) past.set(p.partition, spans);
   if (!spans.length && p.previous_owner) spans.push({ since: 0, owner: p.previous_owner }); // The start time is unknown.
   const since = first ? Math.min(time(p.since) || began, now()) : now();
   if (spans.at(-1)?.owner !== owner) spans.push({ since, owner });
   while (spans.length > 1 && spans[1].since < now() - 600000) spans.shift();
 };
 const noteState = (p, first) => {
-  const spans = marks.get(p.partition_id) || [], state = marked[p.condition?.state] ? p.condition.state : "";
+  const spans = marks.get(p.partition) || [], state = marked[p.condition?.state] ? p.condition.state : "";
   if ((spans.at(-1)?.state ?? "") !== state) spans.push({ since: first && !spans.length ? Math.min(time(p.condition?.since), now()) : now(), state });
   while (spans.length > 1 && spans[1].since < now() - 600000) spans.shift();
-  marks.set(p.partition_id, spans);
+  marks.set(p.partition, spans);
 };
 // stripes returns the pattern of failing partitions, which no owner's colour resembles.
 const stripes = (g, style) => {
@@ -326,7 +326,7 @@ const showSummary = () => {
   ];
   if (g.lag >= 0) values.splice(3, 0, ["Lag", count(g.lag)]);
   if (g.failing > 0) values.splice(1, 0, ["Failing", count(g.failing), true]);
-  const failed = g.failed ?? 0, parts = { done: g.finished - failed, running: g.owned, waiting: (g.waiting ?? 0) + g.unowned, failed };
+  const failed = g.failed, parts = { done: g.finished, running: g.owned, waiting: g.waiting + g.unowned, failed };
   if (g.job) {
     values.splice(0, values.length, ["Parts done", `${count(parts.done)} of ${count(g.partitions)}`],
       ["Running", `${count(parts.running)}${g.failing ? `, ${count(g.failing)} failing` : ""}`, g.failing > 0],
@@ -353,8 +353,8 @@ const showChanges = (all) => {
   const list = $("#changes"), key = JSON.stringify(all);
   if (list.dataset.key === key) return;
   list.dataset.key = key;
-  list.replaceChildren(...all.reverse().map((c) => make("li", /^fail/.test(c.condition) ? { class: "bad" } : {}, make("time", { datetime: c.time }, clock(time(c.time))),
-    ...prose(`${c.member ? `member ${c.member}` : `partition ${c.partition}`} ${c.text.replace("->", "→")}`))));
+  list.replaceChildren(...all.reverse().map((c) => make("li", /^fail/.test(c.condition?.state) ? { class: "bad" } : {}, make("time", { datetime: c.time }, clock(time(c.time))),
+    ...prose(`${c.partition ? `partition ${c.partition}` : `member ${c.owner_id}`} ${c.text.replace("->", "→")}`))));
 };
 
 // The partition that the user has opened.
@@ -363,12 +363,12 @@ const showPartition = () => {
   const p = partitions.rows.get(chosen)?.record;
   $("#partition").hidden = !p;
   if (!p) return;
-  setText($("#partition-title"), `Partition ${p.partition_id}`);
+  setText($("#partition-title"), `Partition ${p.partition}`);
   const hint = [{ text: "See: " }, { text: "tenure partition show", code: true }];
   const error = /failing|failed/.test(p.condition?.state) && (p.condition.error ?? hint);
   const facts = [["State", p.state], ["Reason", p.condition?.reason], ["Error", error], ["Details", p.condition?.output], ["What to do", p.next],
     ["Owner", p.owner_id && (nameOf(p.owner_id).startsWith("…") ? p.owner_id : [...new Set([nameOf(p.owner_id), p.owner_id])].join(", "))], ["Since", ago(time(p.since))], ["It moved", p.reason],
-    ["Checkpoint", p.checkpoint ? `sequence number ${p.checkpoint.sequence_number ?? "–"}${written(p) ? `, ${ago(written(p))} ago` : ""}` : "none"],
+    ["Checkpoint", p.checkpoint ? `${p.checkpoint.sequence_number === undefined ? "an offset" : `sequence:${p.checkpoint.sequence_number}`}${written(p) ? `, ${ago(written(p))} ago` : ""}` : "none"],
     ["Lag", p.lag === undefined ? "" : count(p.lag)], ["Load", p.load ? `${percent(p.load)} of a member's share` : ""]];
   const list = $("#partition dl"), shown = facts.filter(([, text]) => text);
   while (list.children.length > 2 * shown.length) list.lastChild.remove();
@@ -441,8 +441,8 @@ const receive = (m, first) => {
   const began = time(changed[0]?.time) || now(); // Nothing is known about the time before.
   if (first) [past, marks].forEach((spans) => spans.clear());
   for (const c of first ? changed : []) {
-    if (c.condition !== undefined) marks.set(c.partition, [...marks.get(c.partition) ?? [], { since: time(c.time), state: c.condition }]);
-    if (c.owner_id === undefined) continue; // Not a move.
+    if (c.condition !== undefined) marks.set(c.partition, [...marks.get(c.partition) ?? [], { since: time(c.time), state: c.condition.state }]);
+    if (c.previous_owner === undefined) continue; // Not a move.
     if (!past.has(c.partition)) past.set(c.partition, [{ since: c.previous_owner ? 0 : began, owner: c.previous_owner }]);
     past.get(c.partition).push({ since: time(c.time), owner: c.owner_id });
   }
