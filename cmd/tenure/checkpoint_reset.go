@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/edit"
@@ -196,7 +197,7 @@ func locate(
 		c.Position = last
 	case c.Position.SequenceNumber() > last.SequenceNumber():
 		return c, problem.Misuse(
-			fmt.Sprintf("--to is beyond the end of the stream, which is at %s", consume.FormatPosition(last)),
+			fmt.Sprintf("--to is beyond the end of the stream, which is at %s", inspect.FormatPosition(last)),
 			"Nothing was changed. To skip all events up to now, use --to latest.")
 	}
 

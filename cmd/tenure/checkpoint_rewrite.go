@@ -14,7 +14,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -185,7 +184,7 @@ func (r rewrite) refusalOf(p plan) error {
 	}
 
 	positions := lists.Map(dropping, func(c change) string {
-		return fmt.Sprintf("%s (at %s)", c.partition, consume.FormatPosition(c.old.Checkpoint.Position))
+		return fmt.Sprintf("%s (at %s)", c.partition, inspect.FormatPosition(c.old.Checkpoint.Position))
 	})
 
 	return problem.MisuseWith("nothing was changed: partitions would lose their offsets: "+inspect.Some(positions, 8),
@@ -224,13 +223,13 @@ func (s *groupScope) printPlan(p plan) error {
 			does += ", and take it from its owner"
 		}
 
-		next := consume.FormatPosition(c.next.Checkpoint.Position)
+		next := inspect.FormatPosition(c.next.Checkpoint.Position)
 		if c.next.unresolved {
 			unresolved = append(unresolved, c.partition)
 			next += " (unresolved)"
 		}
 
-		t.Add(c.partition, consume.FormatPosition(c.old.Checkpoint.Position), next, cmp.Or(c.owner.OwnerID, "unowned"), does)
+		t.Add(c.partition, inspect.FormatPosition(c.old.Checkpoint.Position), next, cmp.Or(c.owner.OwnerID, "unowned"), does)
 	}
 
 	return s.show(&outputFlags{}, nil, func(page *inspect.Page) {

@@ -253,7 +253,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 		t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW"}}
 		for _, c := range wanted {
 			now := found.Checkpoints[c.PartitionID]
-			t.Add(c.PartitionID, consume.FormatPosition(now.Position), consume.FormatPosition(c.Position))
+			t.Add(c.PartitionID, inspect.FormatPosition(now.Position), inspect.FormatPosition(c.Position))
 		}
 
 		return s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) })

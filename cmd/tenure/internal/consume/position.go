@@ -9,9 +9,6 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
-	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Target is a position on the command line. Exactly one field is set. Only a stream can resolve Latest and Time.
@@ -53,32 +50,6 @@ func ParseTarget(text string) (Target, error) {
 func notPosition(text string) error {
 	return fmt.Errorf("%q is not earliest, latest, sequence:N, offset:TEXT, sequence:N,offset:TEXT "+
 		"or a time such as 2026-05-01T12:00:00Z", text)
-}
-
-// FormatPosition returns a position as one word for a shell, in the syntax of [ParseTarget], or "-" if it is zero. It
-// omits the generation.
-func FormatPosition(at tenure.Position) string {
-	at = at.WithGeneration("")
-	word := "sequence:" + strconv.FormatInt(at.SequenceNumber(), 10)
-
-	switch {
-	case at.IsZero():
-		return "-"
-	case at == tenure.Earliest(), at == record.BeforeFirst():
-		return "earliest"
-	case !at.HasSequenceNumber():
-		word = "offset:" + at.Offset()
-	case at.Offset() != "":
-		word += ",offset:" + at.Offset()
-	}
-
-	if screen.Printable(word) == word {
-		return advice.Quoted(word)
-	}
-
-	// Screens replace control characters. Between $' and ', a shell turns Go's escapes back into them.
-	quoted := strconv.Quote(word)
-	return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"
 }
 
 // ParsePosition parses an inclusive start position, in the syntax of [ParseTarget]. If it has both a sequence number

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/testkit"
 )
@@ -51,7 +52,7 @@ func TestFormatPosition_RoundTrips(t *testing.T) {
 	}
 
 	for _, at := range positions {
-		printed := screen.Printable(FormatPosition(at))
+		printed := screen.Printable(inspect.FormatPosition(at))
 		word, err := testkit.Command("bash", "-c", "printf '%s|' "+printed).Output()
 		require.NoError(t, err, printed)
 
@@ -60,7 +61,7 @@ func TestFormatPosition_RoundTrips(t *testing.T) {
 		require.Equal(t, Target{Position: at}, to, printed)
 	}
 
-	from, err := ParsePosition(FormatPosition(tenure.At(106).WithOffset("9402")))
+	from, err := ParsePosition(inspect.FormatPosition(tenure.At(106).WithOffset("9402")))
 	require.NoError(t, err)
 	require.Equal(t, azeventhubs.StartPosition{SequenceNumber: new(int64(106)), Inclusive: true}, from)
 }
