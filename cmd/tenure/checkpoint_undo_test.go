@@ -357,7 +357,7 @@ func TestEventForget_NeedsAllAndPrintsRecords(t *testing.T) {
 	s.command("event", "forget", "shop/orders", "0", "--all").require(t, exitUsage, "--all")
 
 	r := s.succeed("event forget shop/orders --all")
-	require.Contains(t, r.stdout, `{"partition":"0","sequence_number":7,"offset":"70","reason":"no database"`)
+	require.Contains(t, r.stdout, `{"partition":"0","sequence_number":7,"offset":"70","error":"no database"`)
 	require.JSONEq(t, "[]", s.succeed("event list shop/orders -o json").stdout)
 }
 
