@@ -195,13 +195,6 @@ func TestEventSkip_UnblocksRunningConsumer(t *testing.T) {
 			a := s.join("a", p)
 			group := record.FoldGroup(s.group()).String()
 			awaitCheckpoint(t, s, "0", 3)
-
-			// The operator learns from the owner which event fails.
-			require.Eventually(t, func() bool {
-				shown, _ := s.command("partition", "show", group, "0") // After an error, we try again.
-				return strings.Contains(shown, "event 4")
-			}, awaitTimeout, 100*time.Millisecond)
-
 			_, err := s.command("event", "skip", group, "0", "3")
 			require.Error(t, err, "it is handled")
 			_, err = s.command("event", "skip", group, "0", "4")

@@ -93,10 +93,8 @@ func TestRewrite_ConsumerNeedsNoOffset(t *testing.T) {
 	s := see(t)
 
 	for key, value := range map[string]string{
-		"condition/0":     `{"owner_id":"a","count":2,"sequence_number":42}`,
 		"control/pause/0": `{"reason":"the stream has gone back","failed":true}`,
-		"member/a":        `{"owner_id":"a","command":"consume"}`,
-		"checkpoint/0":    `{"sequence_number":41,"offset":"e7","retries":"42,attempts=2"}`,
+		"member/a":        `{"owner_id":"a","consumer":true}`,
 	} {
 		key = "/tenure/v1/local/shop/orders/" + key
 		for _, line := range offsetDroppers {
@@ -107,6 +105,20 @@ func TestRewrite_ConsumerNeedsNoOffset(t *testing.T) {
 
 		_, err := s.client.Delete(t.Context(), key)
 		require.NoError(t, err)
+	}
+}
+
+func TestRewrite_KeepsOffsetIfAnyMemberMayNeedIt(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// A rollout replaces workers by a consumer. Either may get the partition next.
+	s.put(ordersCheckpoints+"0", checkpointWithOffset)
+	s.put("/tenure/v1/local/shop/orders/member/new", `{"owner_id":"new","consumer":true}`)
+	s.put("/tenure/v1/local/shop/orders/member/old", `{"owner_id":"old"}`)
+
+	for _, line := range offsetDroppers {
+		s.operate(line).require(t, exitUsage, "would lose their offsets")
 	}
 }
 

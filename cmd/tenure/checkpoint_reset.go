@@ -35,7 +35,8 @@ position in --to:
                 continue after the event that has both
 
 A worker that resumes at its offset would start over without one. So if a checkpoint has an offset,
-sequence:N alone needs --source or --no-offset. docs/positions.md describes each kind of stream.
+sequence:N alone needs --source or --no-offset, unless Go consumers or "tenure consume" are running.
+docs/positions.md describes each kind of stream.
 
 A number or an offset refers to the generation of the stream that the checkpoint has. If the stream
 has another one by now, as after a move to a mirrored topic, the consumer pauses the partition. The

@@ -25,8 +25,8 @@ is too low, old ones are applied twice. Look it up in the backup: the number in 
 can be too high, because it may include new events. See docs/positions.md.
 
 Without --force, the partition must have no owner. Afterwards, run "tenure partition resume".
-The checkpoint loses its offset if it moves. Unless a consumer has paused the partition, the command
-may ask you to confirm that with --no-offset.
+The checkpoint loses its offset if it moves. Unless consumers are running or have paused the
+partition, confirm that with --no-offset.
 ` + undoHelp
 
 func (a *app) checkpointTruncateCommand() *cobra.Command {

@@ -281,7 +281,7 @@ func playResetToOffset(t *testing.T, broker *kafkatest.Broker) {
 		assert.Contains(c, all[0].Condition.Error, "sequence")
 	})
 
-	p.operate("checkpoint reset", "0", "--force", "--to", "sequence:10", "--no-offset")
+	p.operate("checkpoint reset", "0", "--force", "--to", "sequence:10")
 	p.produce(40)
 	p.requireExactlyOnce()
 }

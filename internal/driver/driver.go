@@ -49,6 +49,9 @@ type Config struct {
 	// list from the checkpoint before it starts the handler.
 	HandlesAhead bool
 
+	// Consumer is published in the member's record, see [groups.MemberRecord].Consumer.
+	Consumer bool
+
 	// Sparse is published in the member's record, see [groups.MemberRecord].Sparse.
 	Sparse bool
 

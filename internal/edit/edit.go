@@ -11,7 +11,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -200,18 +199,21 @@ func DropsOffset(since *groups.Snapshot, next tenure.Checkpoint) bool {
 	return hadOffset && lacksOffset && !hasConsumer(since, next.PartitionID)
 }
 
-// hasConsumer reports whether a partition has a record that only package consumer writes. Its streams must accept any
-// sequence number without an offset.
+// hasConsumer reports whether package consumer is known to read a partition. Its streams accept any sequence number
+// without an offset.
 func hasConsumer(since *groups.Snapshot, partition string) bool {
-	state := since.Checkpoints[partition].State
-	tracksEvents := state.Ahead != "" || state.Retries != "" || state.Blocked
-	namesEvent := since.Failures[partition].SequenceNumber != nil
-	isPausedByOwner := since.Controls.Paused[partition].Failed
+	// Only a consumer pauses its own partition. The commands in the pause's reason must work after the fleet has stopped.
+	if since.Controls.Paused[partition].Failed {
+		return true
+	}
 
-	isConsume := func(m groups.MemberRecord) bool { return m.Command == "consume" }
-	runsConsume := slices.ContainsFunc(slices.Collect(maps.Values(since.Members)), isConsume)
+	for _, m := range since.Members {
+		if !m.Consumer {
+			return false
+		}
+	}
 
-	return tracksEvents || namesEvent || isPausedByOwner || runsConsume
+	return len(since.Members) > 0
 }
 
 // handledAhead decodes a checkpoint's list. That cannot fail, because the record was validated.
