@@ -127,14 +127,7 @@ func (r *reader) handleLinkError(ctx context.Context, err error) error {
 	case isNotFound(err):
 		return tenure.Permanent(r.notFound(ctx, err))
 	case isStartRejected(err):
-		remedy := "the partition does not have the position in Options.StartPositions"
-		if !r.last.IsZero() {
-			remedy = fmt.Sprintf("the checkpoint may belong to a deleted event hub of the same name; to start at the first "+
-				"event: tenure checkpoint reset '%s' '%s' --to earliest --force", r.stream.Group(), r.partition.ID)
-		}
-
-		return tenure.Permanent(fmt.Errorf("%w: %s cannot start %s: %s: %w",
-			ErrStartRefused, what, describe(r.start), remedy, err))
+		return tenure.Permanent(r.startRejected(ctx, what, err))
 	case remedy(err) != "":
 		return fmt.Errorf("read %s: %s: %w", what, remedy(err), err)
 	default:
@@ -144,6 +137,25 @@ func (r *reader) handleLinkError(ctx context.Context, err error) error {
 	// The link has already failed, so an error from closing it adds nothing.
 	_ = r.Close()
 	return nil
+}
+
+// startRejected returns the error for a position that the partition does not have. what names the partition.
+func (r *reader) startRejected(ctx context.Context, what string, err error) error {
+	// If the hub is recreated while we read it, the new one rejects our position. That needs no operator: the next run
+	// sees the new generation, and starts at its first event. The query updates the client's Generation. If it fails,
+	// the next run finds out.
+	_, _ = r.stream.client.HubProperties(ctx, time.Now())
+	if r.stream.client.Generation() != r.generation {
+		return errRecreated
+	}
+
+	remedy := "the partition does not have the position in Options.StartPositions"
+	if !r.last.IsZero() {
+		remedy = fmt.Sprintf("the checkpoint may be past the partition's end, or belong to another event hub; to start at "+
+			"the first event: tenure checkpoint reset '%s' '%s' --to earliest --force", r.stream.Group(), r.partition.ID)
+	}
+
+	return fmt.Errorf("%w: %s cannot start %s: %w; %s", ErrStartRefused, what, describe(r.start), err, remedy)
 }
 
 // notFound determines whether the hub or the consumer group is missing. A link fails with the same condition for both.
