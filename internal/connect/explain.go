@@ -86,8 +86,8 @@ func (s Settings) Rejection(err error) error {
 
 		// etcd's own error names neither the user nor the keys.
 		return denied(fmt.Sprintf("etcd denies %s permission to read and write %s/", user, s.Prefix),
-			fmt.Sprintf("As root: etcdctl role grant-permission ROLE readwrite --prefix=true %s/ (read is enough for a "+
-				"monitor, and for read-only users)", s.Prefix))
+			"Read access is enough for a monitor, and for read-only users. Otherwise, as root:\n    "+
+				"etcdctl role grant-permission ROLE readwrite --prefix=true "+s.Prefix+"/")
 	}
 
 	return nil
