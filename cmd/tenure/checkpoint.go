@@ -22,7 +22,9 @@ func (a *app) checkpointListCommand() *cobra.Command {
 		Example: "  tenure checkpoint list orders/billing",
 	}, func(v *view, _ []string) error {
 		checkpoints := inspect.Checkpoints(v.snapshot)
-		return v.print(checkpoints, func(page *inspect.Page) { page.Table(inspect.CheckpointTable(checkpoints, v.now)) })
+		return v.print(checkpoints, func(page *inspect.Page) {
+			page.Table(inspect.CheckpointTable(checkpoints, page.Names, v.now))
+		})
 	})
 
 	return a.takes(command, groupArgument())

@@ -93,7 +93,7 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 
 // target parses --to.
 func (f *resetFlags) target() (consume.Target, error) {
-	see := advice.Run("For the kinds of positions:", "tenure checkpoint reset", "--help")
+	see := advice.Help("For the kinds of positions:", "tenure checkpoint reset")
 	if f.to == "" {
 		return consume.Target{}, problem.MisuseWith("--to is missing; specify the new position of the checkpoints", see)
 	}
@@ -109,8 +109,7 @@ func (f *resetFlags) target() (consume.Target, error) {
 // checkSelection returns an error unless the arguments after GROUP, or else --all, select the partitions.
 func checkSelection(all bool, args []string) error {
 	if all == (len(args) > 1) {
-		return problem.MisuseWith("specify either partitions or --all",
-			advice.Run("To list the partitions:", "tenure partition list", args[0]))
+		return problem.MisuseWith("specify either partitions or --all", inspect.ListPartitions(args[0]))
 	}
 
 	return nil
@@ -237,13 +236,14 @@ func (f *resetFlags) supplyOffset(next tenure.Checkpoint) advice.Advice {
 
 	// An event hub's group gets here only if its --source has not found the offset.
 	return advice.Run(noOffsetHint+"If Tenure reads the files, add --source files:DIR. Otherwise give the event's "+
-		"offset, alone as --to offset:OFFSET, or with its number:", "tenure checkpoint reset", arguments...)
+		"offset, alone as --to offset:OFFSET, or with its number:", "tenure checkpoint reset",
+		next.Group.String(), next.PartitionID).With(arguments...)
 }
 
-// resetWithOffset returns the arguments of a reset to a checkpoint's event, whose offset the operator must look up.
+// resetWithOffset returns the flags of a reset to a checkpoint's event, whose offset the operator must look up.
 func (f *rewriteFlags) resetWithOffset(c tenure.Checkpoint) []string {
 	to := fmt.Sprintf("sequence:%d,offset:OFFSET", c.Position.SequenceNumber())
-	arguments := []string{c.Group.String(), c.PartitionID, "--to", to}
+	arguments := []string{"--to", to}
 	if f.force {
 		arguments = append(arguments, "--force")
 	}

@@ -331,17 +331,11 @@ func (s *groupScope) noteOvertaken(replaced tenure.Checkpoint) {
 
 // adviseImport prints how to undo a command that has printed its records.
 func (s *groupScope) adviseImport(since *groups.Snapshot) {
-	arguments := []string{s.group.String(), "FILE"}
+	undo := advice.Run("To undo, save the lines from standard output as FILE, and import them:",
+		"tenure checkpoint import", s.group.String(), "FILE")
 	if len(since.Members) > 0 {
-		arguments = append(arguments, "--force")
+		undo = undo.With("--force")
 	}
 
-	s.advise(advice.Run("To undo, save the lines from standard output as FILE, and import them:",
-		"tenure checkpoint import", arguments...))
-}
-
-// advise prints a next step to standard error.
-func (a *app) advise(next advice.Advice) {
-	a.notef("%s", next.Text)
-	a.notef("  %s", next.Command)
+	s.advise(undo)
 }

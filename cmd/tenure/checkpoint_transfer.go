@@ -208,7 +208,7 @@ func checkReadable(s *groups.Snapshot) error {
 	return &problem.Error{
 		What: "some checkpoints cannot be read; nothing was written", Err: errors.Join(bad...),
 		Do: advice.Run("Set or delete each of them, for example:", "tenure checkpoint reset", s.Group.String(),
-			"PARTITION", "--to", "POSITION"),
+			"PARTITION").With("--to", "POSITION"),
 	}
 }
 
@@ -231,7 +231,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number in each checkpoint; nothing was written", Err: err,
 			Do: advice.Run("Workers must report both sequence_number and offset. Delete these checkpoints, or set each:",
-				"tenure checkpoint reset", s.group.String(), "PARTITION", "--to", "POSITION", "--source", "eventhubs"),
+				"tenure checkpoint reset", s.group.String(), "PARTITION").With("--to", "POSITION", "--source", "eventhubs"),
 		}
 	}
 
@@ -388,7 +388,7 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 	only := args[2:]
 	for _, id := range only {
 		if !slices.Contains(inFile, id) {
-			return inspect.Unknown("partition", id, "in "+file, inFile, "tenure partition list "+args[0])
+			return inspect.Unknown("partition", id, "in "+file, inFile, inspect.ListPartitions(args[0]))
 		}
 	}
 

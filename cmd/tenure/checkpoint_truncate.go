@@ -42,7 +42,7 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 		RunE: func(command *cobra.Command, args []string) error {
 			if !command.Flags().Changed("after") || last < -1 {
 				return problem.MisuseWith("--after needs the sequence number of the last event that has survived, or -1",
-					advice.Run("For how to find it:", "tenure checkpoint truncate", "--help"))
+					advice.Help("For how to find it:", "tenure checkpoint truncate"))
 			}
 
 			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.truncate(f, args[1], last) })
@@ -66,7 +66,7 @@ func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) erro
 	switch {
 	case errors.Is(err, edit.ErrNoSequenceNumber):
 		return problem.MisuseWith(fmt.Sprintf("partition %s has no checkpoint with a sequence number", partition),
-			advice.Run("To set one:", "tenure checkpoint reset", group, partition, "--to", "POSITION", "--reapply"))
+			advice.Run("To set one:", "tenure checkpoint reset", group, partition).With("--to", "POSITION", "--reapply"))
 	case err != nil:
 		return problem.Misuse(fmt.Sprintf("--after is %d, but %v", last, err),
 			"The later events are new, and would be missed. Look up the last event in the backup.")
@@ -74,7 +74,7 @@ func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) erro
 
 	supplyOffset := func(c tenure.Checkpoint) advice.Advice {
 		return advice.Run(noOffsetHint+"Otherwise reset the checkpoint to that event, with its offset:",
-			"tenure checkpoint reset", f.resetWithOffset(c)...)
+			"tenure checkpoint reset", group, partition).With(f.resetWithOffset(c)...)
 	}
 
 	err = s.rewrite(rewrite{rewriteFlags: f, since: since, targets: targetsOf(since, next), supplyOffset: supplyOffset})

@@ -27,7 +27,7 @@ func TestDoctor_ReportsMissingCompaction(t *testing.T) {
 	idle := examine(t, etcd)["compaction"][0]
 	require.Equal(t, inspect.Warning, idle.Severity)
 	require.Equal(t, "etcd has never compacted its history", idle.What)
-	require.Contains(t, idle.Do, "--auto-compaction-mode=periodic --auto-compaction-retention=1h")
+	require.Contains(t, fmt.Sprint(idle.Do), "--auto-compaction-mode=periodic --auto-compaction-retention=1h")
 
 	f := &fleet{
 		t: t, endpoints: etcd.Endpoints()[0], beats: t.TempDir(), pause: "0.2", ids: []string{"0"}, ttl: longTTL,
@@ -64,7 +64,7 @@ func TestDoctor_ReportsLongElectionTimeout(t *testing.T) {
 	short := examine(t, etcd, "--ttl", "10s")["elections"][0]
 	require.Equal(t, inspect.Warning, short.Severity)
 	require.Contains(t, short.What, "with --ttl 10s, handlers may stop when etcd loses its leader")
-	require.Contains(t, short.Do, "at least 35s")
+	require.Contains(t, fmt.Sprint(short.Do), "at least 35s")
 
 	found := examine(t, etcd)
 	require.Equal(t, inspect.OK, found["elections"][0].Severity)
@@ -82,7 +82,7 @@ func TestDoctor_AdvisesTTLForSingleNodeRestart(t *testing.T) {
 	etcd := etcdtest.Start(t, etcdtest.Defaults)
 	found := examine(t, etcd)["restarts"][0]
 	require.Equal(t, inspect.Note, found.Severity)
-	require.Contains(t, found.Do, "Run three nodes, or use --ttl 35s.")
+	require.Contains(t, fmt.Sprint(found.Do), "Run three nodes, or use --ttl 35s.")
 	require.Empty(t, examine(t, etcd, "--ttl", "35s")["restarts"])
 	require.Empty(t, examine(t, etcdtest.StartCluster(t, 3))["restarts"])
 }

@@ -12,7 +12,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -87,7 +89,8 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 		found["local/Orders/billing"], found["local/orders/billing"], found["local/stock/billing"],
 		found["local/returns/billing"],
 	) {
-		texts = append(texts, string(finding.Severity)+": "+finding.What, finding.Do)
+		texts = append(texts, string(finding.Severity)+": "+finding.What)
+		texts = append(texts, lists.Map(finding.Do, advice.Advice.String)...)
 	}
 	text := strings.Join(texts, "\n") + "\n"
 	for _, want := range []string{
@@ -96,12 +99,12 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 		`problem: corrupt record "/tenure/v1/local/orders/billing/ownership/11"`,
 		"warning: partition 0 is unowned: the group has no members\nStart the fleet.",
 		"problem: partition 0 is failing: no database\n",
-		"To retry immediately: tenure partition release local/orders/billing 0\n",
+		"To retry immediately:\n  tenure partition retry local/orders/billing 0\n",
 		"note: member pod-2 is cordoned by ann@laptop 1d05h ago: node goes (for another 1d05h)",
 		"note: partition 4 is paused by ann@laptop 1d05h ago: poisoned event",
 		"note: partition 1 is pinned to pod-2: it has the cache",
 		"warning: partition 2 is moving from pod-10 to pod-2, and not released yet\n",
-		"To move it immediately: tenure partition release local/orders/billing 2 --force\n",
+		"To move it immediately:\n  tenure partition release local/orders/billing 2 --force\n",
 		"note: partition 5 is finished\n",
 		"warning: partition 0 is quiet: it has no events, or its handler hangs\n",
 		"problem: no member is the planner\n",
@@ -134,7 +137,8 @@ func TestDoctor_ReportsLimitsAndPermissions(t *testing.T) {
 	found := findings(t, r)
 	require.Contains(t, found["transactions"][0].What, "at least 32")
 	require.Equal(t, inspect.Problem, found["permissions"][0].Severity)
-	require.Contains(t, found["permissions"][0].Do, "grant-permission ROLE readwrite --prefix=true /tenure/v1/other/")
+	require.Contains(t, fmt.Sprint(found["permissions"][0].Do),
+		"grant-permission ROLE readwrite --prefix=true /tenure/v1/other/")
 	require.Equal(t, inspect.OK, found["authentication"][0].Severity)
 	require.Equal(t, exitFailure, r.status)
 }

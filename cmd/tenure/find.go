@@ -75,7 +75,7 @@ type groupScope struct {
 func (a *app) withGroup(ctx context.Context, text string, work func(*groupScope) error) error {
 	return a.withAnyGroup(ctx, text, func(s *groupScope) error {
 		return s.find(work, func(all []*groups.Snapshot) error {
-			return inspect.Unknown("group", s.group.String(), "under "+a.etcd.Prefix, groupNames(all), "tenure group list")
+			return inspect.Unknown("group", s.group.String(), "under "+a.etcd.Prefix, groupNames(all), inspect.ListGroups())
 		})
 	})
 }
@@ -175,7 +175,7 @@ func listGroups(ctx context.Context, store *groups.Store) ([]*groups.Snapshot, e
 func (a *app) reportEtcd(ctx context.Context, store *groups.Store, all ...*groups.Snapshot) {
 	banner := a.etcd.Check(ctx, store.Client).Banner(time.Now(), lists.Map(all, inspect.New)...)
 	if banner.What != "" {
-		page := inspect.Page{Width: widthOf(a.stderr)}
+		page := a.newPage(widthOf(a.stderr))
 		page.Findings([]inspect.Finding{banner})
 		_, _ = a.stderr.Write(page.Bytes())
 	}
@@ -187,18 +187,19 @@ const groupUsage = "`topic/group` that the processes share, or namespace/topic/g
 func readGroup(text string) (tenure.Group, error) {
 	group, err := parseGroup(text)
 	if err != nil {
-		return group, &problem.Error{
-			Kind: problem.Usage, What: "GROUP", Err: err, Do: advice.Text("See: tenure group list" + shellExpansionHint(text)),
-		}
+		do := inspect.ListGroups()
+		do.Text = strings.TrimSpace(shellExpansionHint(text) + " " + do.Text)
+
+		return group, &problem.Error{Kind: problem.Usage, What: "GROUP", Err: err, Do: do}
 	}
 
 	return group, nil
 }
 
-// shellExpansionHint returns a hint if the shell probably expanded part of a group name.
+// shellExpansionHint returns a sentence if the shell probably expanded part of a group name.
 func shellExpansionHint(text string) string {
 	if strings.HasSuffix(text, "/") {
-		return ". A shell replaces $default unless the name is in single quotes: '" + text + "$default'"
+		return "A shell replaces $default unless the name is in single quotes: '" + text + "$default'."
 	}
 
 	return ""
@@ -220,19 +221,21 @@ func findMember(s *groups.Snapshot, id string) (inspect.MemberView, error) {
 		return named[0], nil
 	}
 
-	return find(members, inspect.MemberNames(s), id, "member", s, "tenure member list ")
+	return find(members, inspect.MemberNames(s), id, "member", s, inspect.ListMembers)
 }
 
 func findPartition(s *groups.Snapshot, id string) (inspect.Partition, error) {
-	return find(inspect.Partitions(s), inspect.PartitionNames(s), id, "partition", s, "tenure partition list ")
+	return find(inspect.Partitions(s), inspect.PartitionNames(s), id, "partition", s, inspect.ListPartitions)
 }
 
 // find returns the element with the given name, or an error that suggests similar names.
-func find[T any](all []T, names []string, name, what string, in *groups.Snapshot, list string) (one T, err error) {
+func find[T any](
+	all []T, names []string, name, what string, in *groups.Snapshot, list func(group string) advice.Advice,
+) (one T, err error) {
 	if i := slices.Index(names, name); i >= 0 {
 		return all[i], nil
 	}
 
 	group := in.Group.String()
-	return one, inspect.Unknown(what, name, "in "+group, names, list+advice.Quoted(group))
+	return one, inspect.Unknown(what, name, "in "+group, names, list(group))
 }

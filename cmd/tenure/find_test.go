@@ -14,16 +14,20 @@ func TestCommands_ReportUnknownNames(t *testing.T) {
 	before, err := s.client.Get(t.Context(), "x")
 	require.NoError(t, err)
 	for args, words := range map[string][]string{
-		"group show order/billing":                         {`no group "local/order/billing"`, "mean local/orders/billing?"},
-		"group show x":                                     {"namespace/hub/group", "tenure group list"},
-		"group lsit":                                       {`there is no command "group lsit"`, "Did you mean list?"},
-		"member show orders/billing pod":                   {`no member "pod" in local/orders/billing`, "pod-2 or pod-3"},
-		"partition show orders/billing 12":                 {`there is no partition "12" in local/orders`, "\n  See:"},
-		"checkpoint show orders/billing 2":                 {"Did you mean list?"},
-		"partition list":                                   {"tenure partition list takes GROUP", "--help"},
-		"member list orders/billing -o xml":                {`--output is "xml"`, "table or json"},
-		"partition list orders/billing -o xml":             {`--output is "xml"`, "table, wide or json"},
-		"member drain orders/billing pod-4":                {`there is no member "pod-4" in local/orders`, "\n  See:"},
+		"group show order/billing":       {`no group "local/order/billing"`, "mean local/orders/billing?"},
+		"group show x":                   {"namespace/hub/group", "tenure group list"},
+		"group lsit":                     {`there is no command "group lsit"`, "Did you mean list?"},
+		"member show orders/billing pod": {`no member "pod" in local/orders/billing`, "pod-2 or pod-3"},
+		"partition show orders/billing 12": {
+			`there is no partition "12" in local/orders`, "\n  To list the partitions:",
+		},
+		"checkpoint show orders/billing 2":     {"Did you mean list?"},
+		"partition list":                       {"tenure partition list takes GROUP", "--help"},
+		"member list orders/billing -o xml":    {`--output is "xml"`, "table or json"},
+		"partition list orders/billing -o xml": {`--output is "xml"`, "table, wide or json"},
+		"member drain orders/billing pod-4": {
+			`there is no member "pod-4" in local/orders`, "\n  To list the members:",
+		},
 		"member drain orders/billing pud-2":                {`there is no member "pud-2"`, "Did you mean pod-2"},
 		"member undrain orders/billing pod-2":              {"Did you mean uncordon?"},
 		"partition move orders/billing 1":                  {"Did you mean pin or release?"},

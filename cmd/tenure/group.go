@@ -101,8 +101,8 @@ func (v *view) group([]string) error {
 			page.Linef("%d partitions, %d owned, %d checkpoints", d.Partitions, d.Owned, d.Checkpoints)
 		}
 
-		if planner := d.PlannerText(v.now); planner != "" {
-			page.Linef("%s", page.Names.In(planner))
+		if planner := d.PlannerText(page.Names, v.now); planner != "" {
+			page.Linef("%s", planner)
 		}
 
 		if len(d.Findings) > 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/testkit/jsondocs"
 )
@@ -32,6 +33,7 @@ func TestJSON_FieldsAreDocumented(t *testing.T) {
 		reflect.TypeFor[inspect.Move]():       "Move",
 		reflect.TypeFor[inspect.MemberView](): "Member",
 		reflect.TypeFor[inspect.Change]():     "Change",
+		reflect.TypeFor[advice.Advice]():      "Step",
 		reflect.TypeFor[inspect.Finding]():    "Finding",
 	}
 

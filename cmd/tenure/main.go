@@ -88,7 +88,7 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 
 // report prints why the command failed, as text or, with --log-format json, as a log line.
 func (a *app) report(err error) {
-	text := a.explainMisplaced(err.Error())
+	text := a.explainMisplaced(problem.Describe(err, a.connection()))
 	if a.logFormat == formatJSON {
 		a.log.Error("failed", zap.String("error", text))
 		return

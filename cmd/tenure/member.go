@@ -91,6 +91,6 @@ func (v *view) member(args []string) error {
 		}
 
 		page.Linef("")
-		page.Table(inspect.New(v.snapshot).PartitionTable(d.Owns, false, v.now))
+		page.Table(inspect.New(v.snapshot).PartitionTable(d.Owns, page.Names, false, v.now))
 	})
 }

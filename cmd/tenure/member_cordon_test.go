@@ -23,7 +23,7 @@ func TestMemberDrain_FailsUntilOthersOwnPartitions(t *testing.T) {
 	// Member a releases its partition, but b cannot take it. The command keeps waiting.
 	why := "partition " + id + " is unowned: a is drained, b is full"
 	first := f.startOperator("member drain orders/billing a")
-	first.logged("draining: 1 left (" + id + "): " + why, 1)
+	first.logged("draining: 1 left ("+id+"): "+why, 1)
 
 	// A second command never sees a own the partition, and does not succeed either.
 	f.operate("member drain orders/billing a --timeout 1ms").

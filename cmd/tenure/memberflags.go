@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -53,7 +54,7 @@ func (f *memberFlags) check(p *problems) {
 	p.wantf(f.groupText != "",
 		"--group is missing; use the same one for all processes that share the partitions, such as --group orders/billing")
 	p.wantf(err == nil || f.groupText == "", "--group must be topic/group or namespace/topic/group, such as "+
-		"orders/billing, not %q%s", f.groupText, shellExpansionHint(f.groupText))
+		"orders/billing, not %q%s", f.groupText, strings.TrimSuffix(". "+shellExpansionHint(f.groupText), ". "))
 
 	p.ttl(f.LeaseTTL)
 	p.wantf(f.OwnerID != "" || !p.given("owner-id"), "--owner-id must not be empty; omit it for a random one")

@@ -213,7 +213,7 @@ func whyNotMoved(v *inspect.View, p inspect.Partition, unplanned advice.Advice) 
 		return &obstacle{
 			what: "is still owned by " + p.OwnerID + ", whose handler has not finished",
 			do: advice.Run("If the handler is stuck, delete its ownership. The events since its last checkpoint are "+
-				"then repeated:", "tenure partition release", group, p.ID, "--force"),
+				"then repeated:", "tenure partition release", group, p.ID).With("--force"),
 		}
 	case p.MovingTo != "":
 		return &obstacle{

@@ -3,11 +3,11 @@ package main
 import (
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -28,7 +28,7 @@ type outputFlags struct {
 	wide   bool // The command supports -o wide, which adds reasons.
 
 	// changes returns what --watch prints. If it is nil, the command has no --watch flag.
-	changes func(before, after *groups.Snapshot, now time.Time) []inspect.Change
+	changes func(before, after *groups.Snapshot, names inspect.Names, now time.Time) []inspect.Change
 }
 
 func (f *outputFlags) define(command *cobra.Command) {
@@ -96,14 +96,14 @@ func (v *view) print(value any, write func(*inspect.Page)) error {
 
 // show prints value as JSON, or the page rendered by write.
 func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
-	page := inspect.Page{Width: widthOf(a.stdout)}
+	page := a.newPage(widthOf(a.stdout))
 	if f.output == outputJSON {
 		// --watch prints one object per line.
-		if err := screen.WriteJSON(&page, value, !f.watch); err != nil {
+		if err := screen.WriteJSON(page, value, !f.watch); err != nil {
 			return err
 		}
 	} else {
-		write(&page)
+		write(page)
 	}
 
 	return a.print(page.String())
@@ -122,6 +122,13 @@ func (a *app) notef(format string, values ...any) {
 	_, _ = fmt.Fprintln(a.stderr, screen.Printable(fmt.Sprintf(format, values...)))
 }
 
+// advise prints advice to standard error.
+func (a *app) advise(step advice.Advice) {
+	page := a.newPage(widthOf(a.stderr))
+	page.Advise(0, step)
+	_, _ = a.stderr.Write(page.Bytes())
+}
+
 // showChanges prints the changes of a group until the command is stopped.
 func (s *groupScope) showChanges(f *outputFlags) error {
 	before := s.mirror.Snapshot()
@@ -137,12 +144,15 @@ func (s *groupScope) showChanges(f *outputFlags) error {
 		}
 
 		after := s.mirror.Snapshot()
-		names := sync.OnceValue(func() inspect.Names {
-			return (&inspect.Page{Width: widthOf(s.stdout)}).NamesOf(before, after)
-		})
 
-		for _, change := range f.changes(before, after, time.Now()) {
-			if err := s.show(f, change, func(page *inspect.Page) { page.Linef("%v", names().Change(change)) }); err != nil {
+		// JSON has the owner IDs.
+		var names inspect.Names
+		if f.output != outputJSON {
+			names = s.newPage(widthOf(s.stdout)).NamesOf(before, after)
+		}
+
+		for _, change := range f.changes(before, after, names, time.Now()) {
+			if err := s.show(f, change, func(page *inspect.Page) { page.Linef("%v", change) }); err != nil {
 				return err
 			}
 		}

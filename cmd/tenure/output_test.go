@@ -94,7 +94,9 @@ func (s *seen) put(key, value string) {
 
 func (s *seen) command(args ...string) result {
 	s.t.Helper()
-	return command(s.t, nil, append(args, "--endpoints", s.endpoints)...)
+
+	// A flag would put the random port into the advised commands.
+	return command(s.t, map[string]string{"TENURE_ENDPOINTS": s.endpoints}, args...)
 }
 
 var times = regexp.MustCompile(`"20\d\d-\d\d-\d\dT[^"]+"`)

@@ -78,7 +78,7 @@ func (v *view) partitions(source *consume.Flags) error {
 	}
 
 	return v.print(group.Partitions, func(page *inspect.Page) {
-		page.Table(group.PartitionTable(group.Partitions, v.output == outputWide, v.now))
+		page.Table(group.PartitionTable(group.Partitions, page.Names, v.output == outputWide, v.now))
 		if group.Summary.Job {
 			page.Linef("")
 			page.Linef("%s", group.Summary.Progress())
@@ -174,7 +174,10 @@ func (s *operation) removePartitions(partitions []string) error {
 	next := advice.Run("Tables show partitions while they have checkpoints. To delete these:", "tenure checkpoint delete",
 		slices.Concat([]string{s.group.String()}, kept)...)
 
-	return errors.Join(s.sayf("%s", next.Text), s.sayf("  %s", next.Command))
+	page := s.newPage(widthOf(s.stdout))
+	page.Advise(0, next)
+
+	return s.print(page.String())
 }
 
 // checkRemovable returns an error if a removal of partitions would not last, or would lift an owner's pause.

@@ -38,7 +38,7 @@ func (a *app) partitionPinCommand() *cobra.Command {
 func (s *operation) pin(partitions []string) error {
 	if s.flags.to == "" {
 		return problem.MisuseWith("--to is missing: specify the member that should own the partitions",
-			advice.Run("To list the members:", "tenure member list", s.group.String()))
+			inspect.ListMembers(s.group.String()))
 	}
 
 	before := s.mirror.Snapshot()
@@ -170,8 +170,7 @@ func (a *app) pauseOrResumeCommand(
 
 	return a.operatorCommand(f, command, func(s *operation, named []string) error {
 		if f.all == (len(named) > 0) {
-			return problem.MisuseWith("specify either partitions or --all",
-				advice.Run("To list the partitions:", "tenure partition list", s.group.String()))
+			return problem.MisuseWith("specify either partitions or --all", inspect.ListPartitions(s.group.String()))
 		}
 
 		before := s.mirror.Snapshot()
@@ -344,17 +343,18 @@ func (s *operation) checkReleasable(now *groups.Snapshot, owned []string) error 
 		return !isMember
 	})
 
-	byForce := slices.Concat([]string{s.group.String()}, owned, []string{"--force"})
+	operands := slices.Concat([]string{s.group.String()}, owned)
 
 	switch {
 	case s.flags.force || len(owned) == 0:
 	case len(clients) > 0:
 		return problem.MisuseWith("an SDK client owns these, and ignores controls: "+inspect.Some(clients, 8),
-			advice.Run("Stop the client, or delete the ownerships:", "tenure partition release", byForce...))
+			advice.Run("Stop the client, or delete the ownerships:", "tenure partition release", operands...).With("--force"))
 	case len(now.Members) < 2:
 		return &problem.Error{
 			What: "there is no other member that could own them",
-			Do:   advice.Run("Start one, or restart the handlers on the same member:", "tenure partition release", byForce...),
+			Do: advice.Run("Start one, or restart the handlers on the same member:", "tenure partition release", operands...).
+				With("--force"),
 		}
 	}
 

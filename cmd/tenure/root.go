@@ -84,6 +84,8 @@ type app struct {
 	logLevel  string
 	logFormat string
 
+	globalFlags *pflag.FlagSet
+
 	variables map[string]string // flag name to the environment variable that set it
 	misplaced []misplaced       // longest value first
 }
@@ -110,7 +112,8 @@ func (a *app) rootCommand() *cobra.Command {
 		return problem.Misuse(err.Error(), "See: "+command.CommandPath()+" --help")
 	})
 
-	a.addFlags(root.PersistentFlags())
+	a.globalFlags = root.PersistentFlags()
+	a.addFlags(a.globalFlags)
 
 	add := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})

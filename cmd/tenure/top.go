@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -50,8 +53,9 @@ func (a *app) topCommand() *cobra.Command {
 func (a *app) top(ctx context.Context, source *consume.Flags, args []string) error {
 	terminal, ok := a.stdout.(screen.Terminal)
 	if !ok || !isTerminal(a.stdout) {
-		return problem.Misuse("tenure top needs a terminal, and standard output is not one",
-			"For scripts: tenure partition list GROUP -o json, and --watch for changes.")
+		group := cmp.Or(strings.Join(args, ""), "GROUP")
+		return problem.MisuseWith("tenure top needs a terminal, and standard output is not one",
+			advice.Run("For scripts, with --watch for changes:", "tenure partition list", group).With("-o", "json"))
 	}
 
 	kind, _ := a.lookup("TERM")
@@ -68,7 +72,7 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 
 		config := top.Config{
 			Terminal: terminal, Colors: kind != "dumb" && noColor == "", Title: func() string { return "tenure top" },
-			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State,
+			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State, Connection: a.connection(),
 		}
 
 		stream, err := a.openStream(ctx, source, s.group, nil)
@@ -113,8 +117,8 @@ func (a *app) onlyGroup(ctx context.Context) (group string, err error) {
 		case err != nil:
 			return err
 		case len(all) == 0:
-			return problem.Misuse("there are no groups under "+a.etcd.Prefix,
-				"Start a member first, for example with tenure run or tenure consume.")
+			return problem.MisuseWith("there are no groups under "+a.etcd.Prefix,
+				advice.Help("Check --prefix, or start a member first. See:", "tenure run"))
 		case len(all) == 1:
 			group = all[0].Group.String()
 			return nil
@@ -124,7 +128,7 @@ func (a *app) onlyGroup(ctx context.Context) (group string, err error) {
 			return err
 		}
 
-		a.notef("To watch one of them: tenure top GROUP")
+		a.advise(advice.Run("To watch one of them:", "tenure top", "GROUP"))
 		return nil
 	})
 

@@ -127,7 +127,7 @@ func TestTop_ListsSeveralGroupsAndExits(t *testing.T) {
 	x := onTerminal(t, "top", "--endpoints", s.endpoints)
 
 	require.NoError(t, <-x.ended)
-	x.shows("local/orders/billing", "To watch one of them: tenure top GROUP")
+	x.says("local/orders/billing", "To watch one of them: tenure top GROUP")
 }
 
 func TestTop_FailsWithoutGroups(t *testing.T) {

@@ -54,7 +54,7 @@ func TestPage_LaysOutFleetOfPods(t *testing.T) {
 	b.Await(`document.querySelector("#partitions thead").innerText.match(/\w+/g).join() === "Partition,Owner,Since"`)
 
 	pods.put("assignment/"+second, map[string]any{"partitions": []string{"0", "1"}})
-	b.Shows("#findings", "moving from …x2k4p to …q8wzt")
+	b.Shows("#findings", "moving from "+first+" to "+second)
 	b.Shows("#findings code", "tenure partition release local/orders/pods 0 --force")
 	b.Shows("#findings code .word", "--force")
 	for width := 300; width <= 390; width += 10 {

@@ -344,7 +344,7 @@ func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 	// The page shows what is failing, and which command prints the error.
 	b := openPage(t, url+"/#/"+group+"/2")
 	b.Look(1280, 860, false)
-	b.Shows("#partition dl", "See: tenure partition show")
+	b.Shows("#partition dl", "tenure partition show ")
 	b.Shows("#members", "check unsteady")
 	b.Shows("#findings", "is failing")
 	b.Shows("#findings", "it cannot be decoded")

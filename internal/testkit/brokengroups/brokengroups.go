@@ -46,7 +46,7 @@ func All() []Case {
 	const none = `{"partitions":[]}`
 	return []Case{
 		{Group: "planner/blocked", records: with(group(none), "assignment/b", ""),
-			Cause: "the planner a does not act: it has assigned nothing to b", Next: "Restart a so that another"},
+			Cause: "the planner a does not act: it has assigned nothing to b", Next: "the lease's TTL, restart a."},
 		{Group: "part/hangs", records: with(group(none), "control/kind", `{"kind":"job"}`,
 			"condition/0", `{"owner_id":"a","count":2,"seconds":240}`),
 			Cause: "its handler has run for over 4m00s, on try 3", Next: "tenure partition release local/part/hangs 0 --force"},
@@ -55,7 +55,7 @@ func All() []Case {
 			Cause:    "1 record has no lease, as after a copy from another etcd: member/c", Next: "The planner deletes them"},
 		{Group: "partition/fails", records: with(group(none), "condition/0",
 			`{"owner_id":"a","count":7,"error":"certificate has expired\nof db-1","since":"`+at(-time.Hour)+`"}`),
-			Cause: "partition 0 is failing: certificate has expired", Next: "tenure partition release local/partition/fails 0"},
+			Cause: "partition 0 is failing: certificate has expired", Next: "tenure partition retry local/partition/fails 0"},
 		{Group: "clock/wrong", records: with(group(none),
 			"checkpoint/0", `{"sequence_number":1,"owner_id":"a","last_modified_time":"`+at(29*time.Hour+30*time.Minute)+`"}`),
 			Cause: "the clock of a is ahead of this machine's by 1d05h", Next: "Correct the clock"},

@@ -61,7 +61,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 			Kind: problem.Etcd,
 			What: "etcd accepts no writes",
 			Err:  err,
-			Do:   advice.Text("See: etcdctl endpoint status --cluster"),
+			Do:   inspect.EtcdStatus(),
 		}
 	}
 
@@ -90,8 +90,12 @@ func AlarmIn(status *clientv3.StatusResponse) *problem.Error {
 	case strings.Contains(text, "NOSPACE"):
 		return NoSpace(status.Header.Revision)
 	case strings.Contains(text, "CORRUPT"):
-		return problem.InEtcd("the data on etcd's nodes differs (CORRUPT alarm), and it accepts no writes",
-			"Replace the node named by: etcdctl alarm list. Then run: etcdctl alarm disarm")
+		return &problem.Error{
+			Kind: problem.Etcd,
+			What: "the data on etcd's nodes differs (CORRUPT alarm), and it accepts no writes",
+			Do:   advice.Run("Replace the node that the alarm names:", "etcdctl alarm list"),
+			More: []advice.Advice{disarm()},
+		}
 	}
 
 	return nil
@@ -104,6 +108,15 @@ func NoSpace(revision int64) *problem.Error {
 		number = strconv.FormatInt(revision, 10)
 	}
 
-	return problem.InEtcd("etcd is out of space (NOSPACE alarm) and accepts no writes", "Free some: etcdctl compact "+
-		number+", then etcdctl defrag, then etcdctl alarm disarm. Or run etcd with a larger --quota-backend-bytes.")
+	return &problem.Error{
+		Kind: problem.Etcd,
+		What: "etcd is out of space (NOSPACE alarm) and accepts no writes",
+
+		// Without --physical, etcdctl returns before the history is gone, and a defragmentation may free nothing.
+		Do: advice.Run("Raise etcd's --quota-backend-bytes, or discard its history:", "etcdctl compact", number).
+			With("--physical"),
+		More: []advice.Advice{advice.Run("Then free the space:", "etcdctl defrag --cluster"), disarm()},
+	}
 }
+
+func disarm() advice.Advice { return advice.Run("Then allow writes again:", "etcdctl alarm disarm") }

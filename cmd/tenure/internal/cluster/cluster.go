@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/connect"
 )
@@ -118,7 +119,7 @@ func (c *Cluster) Explain(err error) error {
 			Kind: problem.Etcd,
 			What: "etcd cannot serve requests",
 			Err:  err,
-			Do:   advice.Text("Check with: etcdctl endpoint status --cluster"),
+			Do:   inspect.EtcdStatus(),
 		}
 	}
 

@@ -142,9 +142,9 @@ func (c *Client) explain(err error) error {
 var ErrLinkOwned = errors.New("another program reads it exclusively (with an owner level)")
 
 // inUse returns a [problem.Error] that matches [ErrLinkOwned].
-func (c *Client) inUse(partition, do string) error {
+func (c *Client) inUse(partition string, do advice.Advice) error {
 	return &problem.Error{
-		Kind: problem.EventHubs, Err: ErrLinkOwned, Do: advice.Text(do),
+		Kind: problem.EventHubs, Err: ErrLinkOwned, Do: do,
 		What: fmt.Sprintf("Event Hubs refuses a link to partition %s in consumer group %s", partition,
 			c.Group().Name),
 	}

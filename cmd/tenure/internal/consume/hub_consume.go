@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 )
 
 // Consume implements [Stream].
@@ -66,8 +67,8 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 			// the other reader may leave.
 			isRejectedAtStart := errors.Is(e.Err, consumer.ErrTakenOver) && out.events.Load() == 0
 			if isRejectedAtStart && g.omitsOwnerLevel() && g.isAlone() {
-				abort(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
-					"your own.\n  To only look at events, use: tenure peek. To disconnect that program, add --exclusive."))
+				abort(c.inUse(e.Partition, advice.Help("That program is not in this group under this --prefix. Use a consumer "+
+					"group of your own. To disconnect that program, add --exclusive. To only look at events, see:", "tenure peek")))
 			}
 		}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/seqset"
 )
@@ -100,12 +101,12 @@ func (c *Client) receiveOne(
 
 	switch {
 	case isLinkOwned(err):
-		do := "Stop that program, or pause the partition first (tenure partition pause)."
+		do := "Stop that program, or pause the partition first."
 		if c.owners == nil {
 			do += " To disconnect the members of this group for a second, add --force."
 		}
 
-		return nil, c.inUse(partition, do)
+		return nil, c.inUse(partition, advice.Text(do))
 	case err != nil:
 		return nil, c.explain(err)
 	case len(events) == 0:

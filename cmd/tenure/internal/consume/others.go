@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -78,9 +79,9 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 }
 
 func sharedProblem(what string, others []string) error {
-	return problem.Misuse(what+": "+inspect.Some(others, 4),
-		"They would never get the events that this command prints. To look at events, use: tenure peek\n"+
-			"  To consume all events, use a --group of your own. To split them with these programs, add --share-group.")
+	return problem.MisuseWith(what+": "+inspect.Some(others, 4), advice.Help(
+		"They would never get the events that this command prints. To consume all events, use a --group of your own.\n"+
+			"To split them with these programs, add --share-group. To only look at events, see:", "tenure peek"))
 }
 
 // forbidden returns the other programs with which the member must not share the group.

@@ -4,7 +4,6 @@ package control
 import (
 	"slices"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -15,17 +14,19 @@ import (
 func Check(now *groups.Snapshot, what string, names ...string) error {
 	known := inspect.PartitionNames(now)
 	kinds := []groups.ControlKind{groups.Pause, groups.Pin}
+	list := inspect.ListPartitions
 	if what == "member" {
 		// SDK clients are listed as members, but ignore controls.
 		members := lists.Filter(inspect.Members(now), func(m inspect.MemberView) bool { return m.State != inspect.Client })
 		known = lists.Map(members, func(m inspect.MemberView) string { return m.OwnerID })
 		kinds = []groups.ControlKind{groups.Cordon, groups.Drain}
+		list = inspect.ListMembers
 	}
 
 	for _, name := range names {
 		if !slices.Contains(known, name) && !now.Controls.Has(name, kinds...) {
 			group := now.Group.String()
-			return inspect.Unknown(what, name, "in "+group, known, "tenure "+what+" list "+advice.Quoted(group))
+			return inspect.Unknown(what, name, "in "+group, known, list(group))
 		}
 	}
 

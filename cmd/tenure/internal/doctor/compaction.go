@@ -69,13 +69,12 @@ func judgeCompaction(f cluster.Forecast) inspect.Finding {
 	}
 
 	finding := inspect.Finding{Severity: inspect.Warning, About: "compaction"}
-	finding.Do = "Start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=" + retention +
+	do := "Start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=" + retention +
 		". At the quota, etcd rejects the writes of all programs. "
 
 	switch {
 	case f.Compacts():
 		finding.Severity = inspect.OK
-		finding.Do = ""
 		finding.What = fmt.Sprintf("etcd has compacted its history up to revision %d of %d", f.Compacted, f.Revision)
 		if f.HistorySeconds > 0 {
 			finding.What += ", and keeps about " + roughly(f.HistorySeconds) + " of writes"
@@ -84,10 +83,10 @@ func judgeCompaction(f cluster.Forecast) inspect.Finding {
 		return finding
 	case f.Compacted == 0:
 		finding.What = "etcd has never compacted its history"
-		finding.Do += "If these flags are set, the first compaction runs after one retention period."
+		finding.Do = inspect.Say(do + "If these flags are set, the first compaction runs after one retention period.")
 	default:
 		finding.What = "etcd has not compacted the writes of about " + roughly(f.HistorySeconds)
-		finding.Do += "If these flags are set, shorten the retention, or raise --quota-backend-bytes."
+		finding.Do = inspect.Say(do + "If these flags are set, shorten the retention, or raise --quota-backend-bytes.")
 	}
 
 	if f.BytesPerSecond == 0 || f.Quota == 0 {

@@ -6,6 +6,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -39,7 +40,7 @@ type examination struct {
 func Examine(ctx context.Context, config Config) []inspect.Finding {
 	e := &examination{Config: config}
 	if blocked := config.Etcd.Blocked; blocked != nil {
-		e.report(inspect.Problem, "etcd", blocked.What, blocked.Do.Text)
+		e.advise(inspect.Problem, "etcd", blocked.What, blocked.Steps()...)
 	}
 
 	e.nodes(ctx)
@@ -58,6 +59,12 @@ func Examine(ctx context.Context, config Config) []inspect.Finding {
 	return e.findings
 }
 
+// report adds a finding whose advice, if any, has no command.
 func (e *examination) report(severity inspect.Severity, about, what, do string) {
+	e.advise(severity, about, what, inspect.Say(do)...)
+}
+
+// advise adds a finding.
+func (e *examination) advise(severity inspect.Severity, about, what string, do ...advice.Advice) {
 	e.findings = append(e.findings, inspect.Finding{Severity: severity, About: about, What: what, Do: do})
 }

@@ -27,7 +27,9 @@ func TestExamine_ReportsBlockedWrites(t *testing.T) {
 		Etcd: inspect.Etcd{Blocked: problem.InEtcd("etcd is slow", "Replace its disks.")},
 	})
 	require.Contains(t, found,
-		inspect.Finding{Severity: inspect.Problem, About: "etcd", What: "etcd is slow", Do: "Replace its disks."})
+		inspect.Finding{
+			Severity: inspect.Problem, About: "etcd", What: "etcd is slow", Do: inspect.Say("Replace its disks."),
+		})
 }
 
 func TestPermissions_AreNotConfirmedWithoutResponse(t *testing.T) {

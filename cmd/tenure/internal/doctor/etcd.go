@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/defaults"
@@ -32,8 +33,8 @@ func (e *examination) nodes(ctx context.Context) {
 		status, err := e.Client.Status(bounded, endpoint)
 		cancel()
 		if err != nil {
-			e.report(inspect.Warning, endpoint, "does not respond: "+err.Error(),
-				"Clients use the other nodes. To investigate: ETCDCTL_ENDPOINTS="+endpoint+" etcdctl endpoint status")
+			e.advise(inspect.Warning, endpoint, "does not respond: "+err.Error(),
+				advice.Text("Clients use the other nodes."), inspect.EtcdStatus())
 			continue
 		}
 
@@ -43,8 +44,8 @@ func (e *examination) nodes(ctx context.Context) {
 
 	// A node that has no leader reports the ID 0.
 	if len(leaders) > 1 || leaders[0] {
-		e.report(inspect.Problem, "etcd", "its nodes do not agree on a leader",
-			"See: etcdctl endpoint status --cluster. The network between them may be partitioned.")
+		e.advise(inspect.Problem, "etcd", "its nodes do not agree on a leader",
+			advice.Text("The network between them may be partitioned."), inspect.EtcdStatus())
 	}
 }
 
@@ -58,19 +59,19 @@ func (e *examination) node(endpoint string, status *clientv3.StatusResponse) {
 			status.Version, bytes(status.DbSizeInUse), status.RaftTerm)
 	}
 
-	advice, err := cluster.CheckVersion(endpoint, status.Version)
+	outdated, err := cluster.CheckVersion(endpoint, status.Version)
 	switch {
 	case err != nil:
 		e.report(inspect.Problem, endpoint, err.Error(), "")
-	case advice != "":
-		e.report(inspect.Warning, endpoint, advice, "Upgrade etcd.")
+	case outdated != "":
+		e.report(inspect.Warning, endpoint, outdated, "Upgrade etcd.")
 	default:
 		e.report(inspect.OK, endpoint, summary, "")
 	}
 
 	// Alarms are among these errors, but [Examine] has already reported them from Etcd.Blocked.
 	if len(status.Errors) > 0 && cluster.AlarmIn(status) == nil {
-		e.report(inspect.Problem, endpoint, strings.Join(status.Errors, "; "), "See: etcdctl alarm list")
+		e.advise(inspect.Problem, endpoint, strings.Join(status.Errors, "; "), inspect.EtcdStatus())
 	}
 
 	const nearlyFull = 0.8
@@ -296,7 +297,7 @@ func (e *examination) authentication(ctx context.Context) {
 // permissions reports whether the user may read and write the prefix.
 func (e *examination) permissions() {
 	if denied := e.Etcd.ReadOnly; denied != nil {
-		e.report(inspect.Problem, "permissions", denied.What, denied.Do.Text)
+		e.advise(inspect.Problem, "permissions", denied.What, denied.Steps()...)
 		return
 	}
 

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -29,7 +30,8 @@ func (e *examination) groups(ctx context.Context) {
 		return
 	}
 
-	e.foreignKeys(ctx, all)
+	keys := e.listKeys(ctx, all)
+	e.foreignKeys(keys, all)
 	e.similarNames(all)
 
 	before := lists.KeyBy(lists.Map(all, inspect.New), func(v *inspect.View) tenure.Group { return v.Snapshot.Group })
@@ -62,6 +64,8 @@ func (e *examination) groups(ctx context.Context) {
 		if len(findings) == 0 {
 			e.reportSummary(v.Summary)
 		}
+
+		e.skippedEvents(keys, s.Group)
 	}
 }
 
@@ -85,20 +89,18 @@ func (e *examination) reportSummary(g inspect.Group) {
 
 	// If etcd rejects writes but still renews leases, the group's records look healthy.
 	if blocked := e.Etcd.Blocked; blocked != nil {
-		e.report(inspect.Problem, g.Group, text+", but nothing is stored: "+blocked.What, blocked.Do.Text)
+		e.advise(inspect.Problem, g.Group, text+", but nothing is stored: "+blocked.What, blocked.Steps()...)
 		return
 	}
 
 	e.report(inspect.OK, g.Group, text, "")
 }
 
-// foreignKeys reports the keys under the prefix that belong to none of the groups.
-func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
+// listKeys returns all keys under the prefix, sorted, at the revision of the snapshots.
+func (e *examination) listKeys(ctx context.Context, all []*groups.Snapshot) []string {
 	revision := int64(0)
-	known := make(map[tenure.Group]bool, len(all))
 	for _, s := range all {
 		revision = s.Revision
-		known[s.Group] = true
 	}
 
 	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -108,16 +110,33 @@ func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
 	listed, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(),
 		clientv3.WithRev(revision))
 	if err != nil {
-		// Foreign keys do no harm, so a failure to list them is not worth a finding.
-		return
+		// The keys lead only to notes, so a failure to list them is not worth a finding.
+		return nil
 	}
 
-	foreign := lists.Filter(listed.Kvs, func(kv *mvccpb.KeyValue) bool {
-		key := string(kv.Key)
+	return lists.Map(listed.Kvs, func(kv *mvccpb.KeyValue) string { return string(kv.Key) })
+}
+
+// skippedEvents reports a group's skipped events. keys is sorted.
+func (e *examination) skippedEvents(keys []string, group tenure.Group) {
+	prefix := e.Store.SkippedPrefix(group)
+	from, _ := slices.BinarySearch(keys, prefix)
+	to, _ := slices.BinarySearch(keys, clientv3.GetPrefixRangeEnd(prefix))
+
+	if to > from {
+		e.advise(inspect.Note, group.String(), screen.Count(to-from, "event was", "events were")+" skipped",
+			advice.Run("To see which, and why:", "tenure event list", group.String()))
+	}
+}
+
+// foreignKeys reports the keys that belong to none of the groups.
+func (e *examination) foreignKeys(keys []string, all []*groups.Snapshot) {
+	known := lists.KeyBy(all, func(s *groups.Snapshot) tenure.Group { return s.Group })
+	foreign := lists.Filter(keys, func(key string) bool {
 		group, _ := e.Store.Keys.GroupOf(key)
 		isReserved := strings.HasPrefix(key, e.Prefix+"/doctor/") || strings.HasPrefix(key, e.Store.Keys.AcrossStreams())
 
-		return !known[group] && !isReserved
+		return known[group] == nil && !isReserved
 	})
 
 	if len(foreign) == 0 {
@@ -125,9 +144,9 @@ func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
 	}
 
 	what := fmt.Sprintf("%s keys under %s/ belong to no group, such as %.200q", screen.Number(len(foreign)), e.Prefix,
-		foreign[0].Key)
+		foreign[0])
 	if len(foreign) == 1 {
-		what = fmt.Sprintf("the key %.200q belongs to no group", foreign[0].Key)
+		what = fmt.Sprintf("the key %.200q belongs to no group", foreign[0])
 	}
 
 	e.report(inspect.Note, "prefix", what, "Tenure ignores such keys. If another program writes them, give each its own "+

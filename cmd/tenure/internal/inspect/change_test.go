@@ -25,16 +25,17 @@ func TestChanges_ReportHowMemberLeft(t *testing.T) {
 	was := groups.MemberRecord{OwnerID: "a", Instance: "1"}
 	stops := groups.MemberRecord{OwnerID: "a", Instance: "1", Leaving: true}
 	now := time.Now()
-	require.Equal(t, "has stopped", MemberChanges(of(stops), gone(stops), now)[0].Text)
-	require.Equal(t, "a -> unowned: a has stopped", PartitionChanges(of(stops), gone(stops), now)[0].Text)
-	require.Contains(t, MemberChanges(of(was), gone(was), now)[0].Text, "its process died, or was cut off from etcd")
-	require.Equal(t, "a -> unowned: the lease of a ended", PartitionChanges(of(was), gone(was), now)[0].Text)
+	require.Equal(t, "has stopped", MemberChanges(of(stops), gone(stops), Names{}, now)[0].Text)
+	require.Equal(t, "a -> unowned: a has stopped", PartitionChanges(of(stops), gone(stops), Names{}, now)[0].Text)
+	require.Contains(t, MemberChanges(of(was), gone(was), Names{}, now)[0].Text,
+		"its process died, or was cut off from etcd")
+	require.Equal(t, "a -> unowned: the lease of a ended", PartitionChanges(of(was), gone(was), Names{}, now)[0].Text)
 
 	back := of(was)
 	back.Gone = gone(was).Gone
-	require.Equal(t, "is back: it had lost its lease", MemberChanges(gone(was), back, now)[0].Text)
+	require.Equal(t, "is back: it had lost its lease", MemberChanges(gone(was), back, Names{}, now)[0].Text)
 	back.Members["a"] = groups.MemberRecord{OwnerID: "a", Instance: "2"}
-	require.Equal(t, "has joined", MemberChanges(gone(was), back, now)[0].Text)
+	require.Equal(t, "has joined", MemberChanges(gone(was), back, Names{}, now)[0].Text)
 }
 
 // The history includes failures and finished parts, even if no owner changes.
@@ -76,6 +77,6 @@ func TestChanges_HandoverNamesFormerOwnerOnce(t *testing.T) {
 		"0": {OwnerID: "b", PreviousOwner: "a", Reason: "reassigned from a: member b has joined"},
 	}}
 	for _, before := range []*groups.Snapshot{ownedBy("a"), ownedBy()} {
-		require.Equal(t, "a -> b: member b has joined", PartitionChanges(before, after, time.Now())[0].Text)
+		require.Equal(t, "a -> b: member b has joined", PartitionChanges(before, after, Names{}, time.Now())[0].Text)
 	}
 }

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -40,7 +41,7 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 
 	for delay, want := range map[time.Duration]string{
 		10 * time.Minute: "No failing event is lost. Its handler has asked for a delay, so the next retry is in 10m00s. " +
-			"If that delay is wrong: tenure partition retry local/orders/billing 7",
+			"If that delay is wrong:\n  tenure partition retry local/orders/billing 7",
 		-time.Second: "No failing event is lost. It is retried after the delay that its handler asks for.",
 	} {
 		v := New(failingOn(groups.Failure{
@@ -49,9 +50,9 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 
 		findings := v.Of(v.Partitions[0], now)
 		require.Len(t, findings, 2)
-		require.Equal(t, want, findings[0].Do)
+		require.Equal(t, want, findings[0].Do[0].String())
 		require.Contains(t, findings[1].What, `key "m0"`)
-		require.Contains(t, findings[1].Do, "raise Options.BufferBytes")
+		require.Contains(t, fmt.Sprint(findings[1].Do), "raise Options.BufferBytes")
 	}
 }
 
@@ -83,7 +84,7 @@ func TestCondition_UndecodableEventHasNoKey(t *testing.T) {
 	findings := v.Of(v.Partitions[0], time.Now())
 	require.Len(t, findings, 2)
 	require.Contains(t, findings[1].What, "holding back all keys for event 42")
-	require.Contains(t, findings[1].Do, "tenure event skip local/orders/billing 7 42")
+	require.Contains(t, fmt.Sprint(findings[0].Do), "tenure event skip local/orders/billing 7 42")
 }
 
 func TestCondition_HandlerIgnoresItsContext(t *testing.T) {
@@ -103,7 +104,7 @@ func TestCondition_HandlerIgnoresItsContext(t *testing.T) {
 		Severity: Problem,
 		About:    "local/orders/billing",
 		What:     "partition 7 is failing: its handler ignores its canceled context: stalled",
-		Do: "No failing event is lost. It is not retried until that call returns. Restart b, as a liveness probe does " +
-			"after a minute, and make the handler respect its context.",
+		Do: Say("No failing event is lost. It is not retried until that call returns. Restart b, as a liveness probe " +
+			"does after a minute, and make the handler respect its context."),
 	}}, v.Findings(v, time.Now()))
 }

@@ -35,7 +35,7 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	switch {
 	case e.Blocked != nil:
 		f.What = e.Blocked.What
-		f.Do = e.Blocked.Do.Text
+		f.Do = e.Blocked.Steps()
 		if !e.Since.IsZero() {
 			f.What += ", since " + e.Since.Format(time.TimeOnly)
 		}
@@ -44,10 +44,10 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	case e.Unavailable != nil:
 		f.What = fmt.Sprintf("etcd has not responded for %v. This is how it was at %s.",
 			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
-		f.Do = "Handlers stop when their leases expire, and resume when etcd is back. For details: tenure doctor"
+		f.Do = append(Say("Handlers stop when their leases expire, and resume when etcd is back."), runDoctor())
 	case e.ReadOnly != nil && slices.ContainsFunc(all, lacksMembers):
 		f.What = e.ReadOnly.What + ". If the fleet runs as the same user, it cannot work."
-		f.Do = e.ReadOnly.Do.Text
+		f.Do = e.ReadOnly.Steps()
 	}
 
 	return f

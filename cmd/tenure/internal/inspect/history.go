@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -46,8 +45,8 @@ func (h *History) Add(s *groups.Snapshot, now time.Time) {
 	h.written = h.written.next(s, now)
 
 	if h.last != nil && !hasSameMembers(h.last, s) {
-		added := slices.Concat(MemberChanges(h.last, s, now), PartitionChanges(h.last, s, now))
-		all := slices.Concat(h.changes, lists.Map(added, ShortNames(h.last, s).Change))
+		names := ShortNames(h.last, s)
+		all := slices.Concat(h.changes, MemberChanges(h.last, s, names, now), PartitionChanges(h.last, s, names, now))
 		h.changes = slices.Clone(all[max(0, len(all)-changesKept):])
 	}
 

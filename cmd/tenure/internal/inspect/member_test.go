@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"fmt"
 	"strconv"
 	"testing"
 	"time"
@@ -56,7 +57,7 @@ func TestSuspect_AllPartitionsFailWhileOthersWork(t *testing.T) {
 	v := New(s)
 	first := v.Findings(v, time.Now())[0]
 	require.Equal(t, "all partitions of member a are failing, while those of other members work", first.What)
-	require.Contains(t, first.Do, "tenure member drain 'local/orders/$default' a")
+	require.Contains(t, fmt.Sprint(first.Do), "tenure member drain 'local/orders/$default' a")
 	require.Equal(t, "all partitions failing", v.Members[0].StateWords())
 }
 

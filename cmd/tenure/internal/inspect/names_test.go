@@ -45,8 +45,8 @@ func TestNames_ShortenedDespiteFormerOwners(t *testing.T) {
 	const old, first, second = "billing-5c6b7d8f9-aaaaa", "billing-7d9f8b6c54-x2k4p", "billing-7d9f8b6c54-x9zzq"
 	s := ownedBy(first, second)
 	s.Ownerships["0"] = tenure.Ownership{OwnerID: first, PreviousOwner: old}
-	require.Equal(t, "from …5c6b7d8f9-aaaaa: …x2k4p, not "+first+"2",
-		ShortNames(s).In("from "+old+": "+first+", not "+first+"2"))
+	require.Equal(t, []string{"…5c6b7d8f9-aaaaa", "…x2k4p", first + "2"},
+		lists.Map([]string{old, first, first + "2"}, ShortNames(s).Of))
 	require.Equal(t, []string{first}, Near("…x2k4p", []string{old, first, second}))
 }
 

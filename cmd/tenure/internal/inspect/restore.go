@@ -37,8 +37,8 @@ func (v *View) restoreFindings(now time.Time) (all []Finding) {
 			About:    group,
 			What: "the database had no record of earlier events within the last day, and these partitions " +
 				"continued at their checkpoints: " + Some(missing, maxNamed),
-			Do: "That is expected after the handler was renamed. If the database lacks the earlier events: " +
-				"tenure checkpoint reset " + advice.Quoted(group) + " --all --to earliest --force",
+			Do: steps(advice.Run("That is expected after the handler was renamed. If the database lacks the earlier events:",
+				"tenure checkpoint reset", group).With("--all", "--to", "earliest", "--force")),
 		})
 	}
 
@@ -48,7 +48,8 @@ func (v *View) restoreFindings(now time.Time) (all []Finding) {
 			About:    group,
 			What: "the database has lost events within the last day, as after a restore, and these partitions " +
 				"were rewound: " + Some(rewound, maxNamed),
-			Do: "Their owners apply the lost events again. The log has the positions, and reports events that have expired.",
+			Do: Say("Their owners apply the lost events again. The log has the positions, and reports events that have " +
+				"expired."),
 		})
 	}
 

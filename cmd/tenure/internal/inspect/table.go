@@ -16,6 +16,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 	"github.com/maruel/natural"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -51,14 +52,6 @@ func (t *Table) dropEmpty() {
 			t.Drop(t.Head[column])
 		}
 	}
-}
-
-// Named returns the table with names instead of owner IDs. The first column is unchanged, because it identifies the
-// row.
-func (t *Table) Named(names Names) Table {
-	return Table{Head: t.Head, Rows: lists.Map(t.Rows, func(row []string) []string {
-		return append([]string{row[0]}, lists.Map(row[1:], names.In)...)
-	})}
 }
 
 // Fit drops the least important columns, but never keep, until the table fits in width. The WHY column is not counted,
@@ -111,8 +104,11 @@ type Page struct {
 	// Width is the terminal's width, at which lines wrap between words. 0 disables wrapping.
 	Width int
 
-	// Names replace the owner IDs in tables and findings.
+	// Names replace the owner IDs in tables.
 	Names Names
+
+	// Connection holds the flags that advised commands need to reach the same etcd.
+	Connection []string
 }
 
 // NamesOf returns the display names for the page: short names on a terminal, and otherwise full, searchable ones.
@@ -133,7 +129,7 @@ func (p *Page) line(indent int, text string) {
 }
 
 // Wrap splits text into lines that fit in width once continuation lines are indented by indent. It breaks only at
-// spaces, so that commands can be copied. A width of 0 disables wrapping.
+// spaces, so that names can be copied. A width of 0 disables wrapping.
 func Wrap(text string, width, indent int) (lines []string) {
 	for width > 0 && ansi.StringWidth(text) > width {
 		end := strings.LastIndex(ansi.Truncate(text, width+1, ""), " ")
@@ -163,17 +159,10 @@ func Wrap(text string, width, indent int) (lines []string) {
 func (p *Page) Findings(all []Finding) {
 	const indent = 9
 
-	// A width of 0 disables wrapping, so 0 must stay 0, and no other width may become 0.
-	adviceWidth := min(p.Width, max(1, p.Width-indent))
-
-	for _, f := range p.Names.Findings(all) {
+	for _, f := range all {
 		p.line(indent, fmt.Sprintf("%-8s %s", strings.ToUpper(string(f.Severity)), f.What))
-		if f.Do == "" {
-			continue
-		}
-
-		for _, line := range wrapAdvice(screen.Printable(f.Do), adviceWidth) {
-			_, _ = p.WriteString(strings.Repeat(" ", indent) + line + "\n")
+		for _, step := range f.Do {
+			p.Advise(indent, step)
 		}
 	}
 }
@@ -185,8 +174,7 @@ func (p *Page) Problems(now time.Time, views ...*View) {
 
 	var all []Finding
 	for _, v := range views {
-		problems := lists.Filter(v.Findings(v, now), Finding.NeedsAttention)
-		for _, f := range p.NamesOf(v.Snapshot).Findings(problems) {
+		for _, f := range lists.Filter(v.Findings(v, now), Finding.NeedsAttention) {
 			if len(views) > 1 {
 				f.What = f.About + ": " + f.What
 			}
@@ -202,15 +190,14 @@ func (p *Page) Problems(now time.Time, views ...*View) {
 	p.Linef("")
 	p.Findings(all[:min(limit, len(all))])
 	if len(all) > limit {
-		p.Linef("%d more: tenure doctor", len(all)-limit)
+		p.Linef("%d more.", len(all)-limit)
+		p.Advise(0, runDoctor())
 	}
 }
 
 // Table adds a table, omitting trailing columns that are empty in every row. Cells that do not fit in the width are
 // printed below their row.
 func (p *Page) Table(t Table) {
-	t = t.Named(p.Names)
-
 	columns := len(t.Head)
 	for columns > 1 && len(t.Rows) > 0 {
 		usesLastColumn := func(row []string) bool { return row[columns-1] != "" }
@@ -337,15 +324,14 @@ func Near(name string, names []string) []string {
 	return near[:min(len(near), 3)]
 }
 
-// Unknown returns the error for a name that does not exist, and suggests similar names. list is the command that lists
-// the valid ones.
-func Unknown(what, name, where string, names []string, list string) error {
-	do := "See: " + list
+// Unknown returns the error for a name that does not exist, and suggests similar names. list is the advice to list the
+// valid ones.
+func Unknown(what, name, where string, names []string, list advice.Advice) error {
 	if near := Near(name, names); len(near) > 0 {
-		do = "Did you mean " + strings.Join(near, " or ") + "? " + do
+		list.Text = "Did you mean " + strings.Join(near, " or ") + "? " + list.Text
 	}
 
-	return problem.Misuse(fmt.Sprintf("there is no %s %q %s", what, name, where), do)
+	return problem.MisuseWith(fmt.Sprintf("there is no %s %q %s", what, name, where), list)
 }
 
 // Some joins up to limit names, followed by a count of the rest.

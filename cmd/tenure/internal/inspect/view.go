@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -121,18 +120,25 @@ func (v *View) setStates() {
 		p.NeedsAttention = isBroken || needsOwner
 		g.NeedsAttention = g.NeedsAttention || p.NeedsAttention
 
-		words := lists.Map(v.facts(*p, time.Time{}), func(f fact) string { return f.word })
-		p.State = strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), ", ")
-
-		isRunningPart := g.Job && p.OwnerID != ""
-		if isRunningPart && p.State == "" {
-			p.State = "running"
-		}
+		p.State = v.StateOf(*p, Names{})
 	}
 }
 
 // WhyUnassigned returns why partitions that need an owner are not assigned to any member.
 func (v *View) WhyUnassigned() string { return v.unassigned.What }
+
+// StateOf returns the STATE column of a partition.
+func (v *View) StateOf(p Partition, names Names) string {
+	words := lists.Map(v.facts(names.partition(p), time.Time{}), func(f fact) string { return f.word })
+	state := strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), ", ")
+
+	isRunningPart := v.Summary.Job && p.OwnerID != ""
+	if isRunningPart && state == "" {
+		return "running"
+	}
+
+	return state
+}
 
 // whyUnassigned explains why partitions of the group are not assigned to any member.
 func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
@@ -159,27 +165,27 @@ func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 		}
 	}
 
-	see := "See: tenure member list " + advice.Quoted(s.Group.String())
+	see := steps(ListMembers(s.Group.String()))
 	switch {
 	case present == 0 && hasClients:
 		return Finding{Severity: Note, What: "no SDK client has claimed it yet",
-			Do: "With balanced load balancing, each client claims one partition every 10 to 30 s by default. If it stays " +
-				"unowned, the logs of the clients' tenure serve show why."}
+			Do: Say("With balanced load balancing, each client claims one partition every 10 to 30 s by default. If it " +
+				"stays unowned, the logs of the clients' Blob gateways show why.")}
 	case present == 0 && readsUnclaimed(s):
 		return Finding{Severity: Note, What: "no running SDK client has written its checkpoint",
-			Do: "A client that reads a fixed partition shows up with its first checkpoint. If the partition has events, " +
-				"start its process."}
+			Do: Say("A client that reads a fixed partition shows up with its first checkpoint. If the partition has " +
+				"events, start its process.")}
 	case present == 0 && s.IsJob():
 		return Finding{Severity: Warning, What: "the job has no members",
-			Do: "Run the job again. It continues with the parts that are left."}
+			Do: Say("Run the job again. It continues with the parts that are left.")}
 	case present == 0:
 		return Finding{Severity: Warning, What: "the group has no members",
-			Do: "Start the fleet. Its members continue from the checkpoints."}
+			Do: Say("Start the fleet. Its members continue from the checkpoints.")}
 	case len(unavailable) < present && s.Planner.OwnerID == "":
 		return Finding{Severity: Problem, What: "no member is the planner", Do: see}
 	case len(unavailable) < present:
 		return Finding{Severity: Problem, What: "the planner " + s.Planner.OwnerID + " has not assigned it yet",
-			Do: restartAdvice(s.Planner.OwnerID)}
+			Do: Say(restartAdvice(s.Planner.OwnerID))}
 	case present > maxNamed:
 		unavailable = append(unavailable[:maxNamed],
 			fmt.Sprintf("and the other %d members are not available either", present-maxNamed))

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -101,7 +102,7 @@ func TestFindings_ClockSkew(t *testing.T) {
 		}
 		require.Len(t, found, 1)
 		require.Equal(t, want, found[0].What)
-		require.Contains(t, found[0].Do, "NTP")
+		require.Contains(t, fmt.Sprint(found[0].Do), "NTP")
 	}
 }
 
@@ -153,7 +154,7 @@ func TestCondition_SlowJobPart(t *testing.T) {
 	require.Equal(t, "slow", v.Partitions[0].State)
 	found := v.Of(v.Partitions[0], time.Now())[0]
 	require.Equal(t, "partition 7 is slow: its handler has run for over 4m00s, on try 3", found.What)
-	require.Contains(t, found.Do, "--stall-limit")
+	require.Contains(t, fmt.Sprint(found.Do), "--stall-limit")
 	s.Past.Age = time.Hour
 	require.Equal(t, "slow", New(s).Partitions[0].State, "only the owner knows how long its calls may take")
 }
@@ -166,7 +167,8 @@ func TestFindings_OverdueHandlers(t *testing.T) {
 		Assignments: assigned("a"),
 	})
 	require.True(t, slices.ContainsFunc(v.Findings(v, time.Now()), func(f Finding) bool {
-		return f.NeedsAttention() && strings.HasSuffix(f.What, "no longer owns: 7") && strings.Contains(f.Do, "restart a")
+		return f.NeedsAttention() && strings.HasSuffix(f.What, "no longer owns: 7") &&
+			strings.Contains(fmt.Sprint(f.Do), "restart a")
 	}))
 }
 
@@ -208,7 +210,8 @@ func TestFindings_StalledPlanner(t *testing.T) {
 	require.Len(t, found, 1)
 	require.Equal(t, Problem, found[0].Severity)
 	require.Equal(t, "the planner a does not act: it has assigned nothing to b", found[0].What)
-	require.Contains(t, found[0].Do, "Restart a")
+	require.Contains(t, fmt.Sprint(found[0].Do), "If a has crashed, another member takes over when its lease expires.")
+	require.Contains(t, fmt.Sprint(found[0].Do), "restart a")
 	s.Assignments["b"] = groups.Assignment{}
 	require.Empty(t, New(s).Findings(v, time.Now()))
 }
@@ -336,13 +339,13 @@ func TestView_JobProgress(t *testing.T) {
 	v = New(s)
 	require.Equal(t, "4 of 4 parts done", v.Summary.Status())
 	require.Empty(t, v.Findings(v, time.Now()))
-	require.Equal(t, []string{"PARTITION", "STATE"}, v.PartitionTable(v.Partitions, true, time.Now()).Head)
+	require.Equal(t, []string{"PARTITION", "STATE"}, v.PartitionTable(v.Partitions, Names{}, true, time.Now()).Head)
 }
 
 func TestView_OmitsReasonForHealthyPartition(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a", Reason: "b has stopped"}}})
-	require.Equal(t, []string{"PARTITION", "OWNER"}, v.PartitionTable(v.Partitions, true, time.Now()).Head)
+	require.Equal(t, []string{"PARTITION", "OWNER"}, v.PartitionTable(v.Partitions, Names{}, true, time.Now()).Head)
 }
 
 // Each process reads one fixed partition, and never claims it.

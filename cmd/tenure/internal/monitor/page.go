@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -171,9 +172,9 @@ func writeJSON(response http.ResponseWriter, value any) {
 
 // content is what a page shows.
 type content struct {
-	Etcd   time.Time   `json:"etcd,omitzero"`    // when etcd last responded, if it does not respond now
-	Banner *findingRow `json:"banner,omitempty"` // what is wrong with etcd
-	Groups []groupRow  `json:"groups,omitempty"`
+	Etcd   time.Time        `json:"etcd,omitzero"`    // when etcd last responded, if it does not respond now
+	Banner *inspect.Finding `json:"banner,omitempty"` // what is wrong with etcd
+	Groups []groupRow       `json:"groups,omitempty"`
 
 	// The other fields are only for the page of one group.
 	Group      *groupRow         `json:"group,omitempty"` // nil if it does not exist
@@ -181,18 +182,8 @@ type content struct {
 	Partitions []partitionRow    `json:"partitions,omitempty"`
 	Members    []memberRow       `json:"members,omitempty"`
 	Changes    []inspect.Change  `json:"changes,omitempty"`
-	Findings   []findingRow      `json:"findings,omitempty"` // without notes
+	Findings   []inspect.Finding `json:"findings,omitempty"` // without notes
 	Names      map[string]string `json:"names,omitempty"`    // by owner ID, if they differ from it
-}
-
-type findingRow struct {
-	inspect.Finding
-
-	Do []inspect.Span `json:"do,omitempty"`
-}
-
-func findingRowOf(f inspect.Finding) findingRow {
-	return findingRow{Finding: f, Do: inspect.Spans(f.Do)}
 }
 
 type groupRow struct {
@@ -205,11 +196,14 @@ type groupRow struct {
 type partitionRow struct {
 	inspect.Partition
 
-	Rate  float64        `json:"rate"`
-	Moved string         `json:"reason"` // why it has its owner
-	Why   string         `json:"why"`    // why it is in this state
-	Next  []inspect.Span `json:"next"`   // what to do
-	Ended bool           `json:"ended"`
+	Rate  float64         `json:"rate"`
+	Moved string          `json:"reason"`         // why it has its owner
+	Why   string          `json:"why"`            // why it is in this state
+	Next  []advice.Advice `json:"next,omitempty"` // what to do
+	Ended bool            `json:"ended"`
+
+	// ShowError takes the place of an error that the page may not show.
+	ShowError []advice.Advice `json:"show_error,omitempty"`
 }
 
 type memberRow struct {
@@ -234,7 +228,7 @@ func (p *Page) content(group tenure.Group, etcd inspect.Etcd, at time.Time) cont
 
 	var now content
 	if banner := etcd.Banner(at, all...); banner.What != "" {
-		now.Banner = new(findingRowOf(banner))
+		now.Banner = &banner
 	}
 
 	if etcd.Unavailable != nil {
@@ -255,10 +249,10 @@ func (p *Page) content(group tenure.Group, etcd inspect.Etcd, at time.Time) cont
 		// The revision changes with each checkpoint, and would change the etag even if the page looks the same.
 		row.Revision = 0
 
-		found := live.Names.Findings(lists.Filter(live.Found, inspect.Finding.NeedsAttention))
+		found := lists.Filter(live.Found, inspect.Finding.NeedsAttention)
 		if group == of {
 			now.Group = &row
-			now.Findings = lists.Map(found, findingRowOf)
+			now.Findings = found
 			now.addDetails(live, at)
 
 			return now
@@ -290,15 +284,18 @@ func (c *content) addDetails(live inspect.Live, at time.Time) {
 		row := partitionRow{
 			Partition: p,
 			Rate:      p.Rate,
-			Moved:     live.Names.In(p.Moved()),
-			Why:       live.Names.In(live.Why(p, at)),
+			Moved:     p.Moved(),
+			Why:       live.Why(p, live.Names, at),
 			Ended:     p.Condition.HasEnded(),
 		}
-		row.State = live.Names.In(p.State)
-		row.Condition.Reason = live.Names.In(p.Condition.Reason)
+		row.State = live.StateOf(p, live.Names)
 
 		if found := live.Of(p, at); len(found) > 0 {
-			row.Next = inspect.Spans(found[0].Do)
+			row.Next = found[0].Do
+		}
+
+		if state := p.Condition.State; state == inspect.Failing || state == inspect.Failed {
+			row.ShowError = []advice.Advice{inspect.ShowError(live.Summary.Group, p.ID)}
 		}
 
 		return row

@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -61,7 +62,7 @@ func TestPulse_ReportsOutageAndRecovery(t *testing.T) {
 	require.Equal(t, began.Add(time.Second), now.Last)
 	banner := now.Banner(time.Now())
 	require.Contains(t, banner.What, "out of space")
-	require.Contains(t, banner.Do, "etcdctl compact 812")
+	require.Contains(t, fmt.Sprint(banner.Do), "etcdctl compact 812")
 	p.note(began.Add(time.Minute), inspect.Etcd{})
 	now = p.State()
 	require.Empty(t, now.Banner(time.Now()).What)

@@ -38,8 +38,20 @@ type Error struct {
 	// Do describes how to fix it. It may be empty.
 	Do advice.Advice
 
+	// More holds the steps that follow Do.
+	More []advice.Advice
+
 	// Err is the underlying error. Leave it nil if it adds nothing to What.
 	Err error
+}
+
+// Steps returns Do, unless it is empty, and More.
+func (e *Error) Steps() []advice.Advice {
+	if e.Do.Text == "" {
+		return e.More
+	}
+
+	return append([]advice.Advice{e.Do}, e.More...)
 }
 
 func (e *Error) Error() string {
@@ -48,11 +60,44 @@ func (e *Error) Error() string {
 		message += ": " + e.Err.Error()
 	}
 
-	if e.Do.Text != "" {
-		message += strings.ReplaceAll("\n"+e.Do.String(), "\n", "\n  ")
+	return message + e.advice(nil)
+}
+
+// advice returns the lines that follow the message. For connection, see [Describe].
+func (e *Error) advice(connection []string) string {
+	var lines strings.Builder
+	for _, step := range e.Steps() {
+		lines.WriteString("\n" + step.Connected(connection).String())
 	}
 
-	return message
+	return strings.ReplaceAll(lines.String(), "\n", "\n  ")
+}
+
+// Describe returns the text of err, in which the advised commands have the flags that select an etcd.
+func Describe(err error, connection []string) string {
+	// An error that wraps a problem has already copied the problem's text, so we can only replace it there.
+	var pairs []string
+	for _, e := range problemsIn(err) {
+		pairs = append(pairs, e.Error(), strings.TrimSuffix(e.Error(), e.advice(nil))+e.advice(connection))
+	}
+
+	return strings.NewReplacer(pairs...).Replace(err.Error())
+}
+
+// problemsIn returns the outermost problems in err's tree.
+func problemsIn(err error) (all []*Error) {
+	switch e := err.(type) { //nolint:errorlint // errors.As would find only the first.
+	case *Error:
+		all = append(all, e)
+	case interface{ Unwrap() error }:
+		all = problemsIn(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, joined := range e.Unwrap() {
+			all = append(all, problemsIn(joined)...)
+		}
+	}
+
+	return all
 }
 
 func (e *Error) Unwrap() error { return e.Err }

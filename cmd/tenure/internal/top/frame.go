@@ -24,6 +24,8 @@ type frame struct {
 	etcd   inspect.Etcd
 	lagErr error
 
+	connection []string // see [Config]
+
 	// The remaining fields change in response to key presses.
 	tab      tab
 	sort     [tabs]string // the column, "" for the first one
@@ -125,13 +127,13 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 
 	// The notes report a missing planner.
 	if f.Summary.Planner != "" {
-		hint = screen.Justify(hint, ink.Faint(f.Names.In(f.Summary.PlannerText(f.at))), width-1)
+		hint = screen.Justify(hint, ink.Faint(f.Summary.PlannerText(f.Names, f.at)), width-1)
 	}
 
 	return hint
 }
 
-// worstProblem returns the most severe finding and its advice. The problems tab lists the others.
+// worstProblem returns the most severe finding and its first step. The problems tab has the rest.
 func (f *frame) worstProblem(width, height int, ink screen.Ink) []string {
 	found := lists.Filter(f.Found, inspect.Finding.NeedsAttention)
 	isHidden := f.tab == problems || height < minHeightForExtras
@@ -139,14 +141,25 @@ func (f *frame) worstProblem(width, height int, ink screen.Ink) []string {
 		return nil
 	}
 
-	page := f.page(width)
-	page.Findings(found[:1])
-	lines := linesOf(page)
+	// A long error is cut, but never a command.
+	const maxLines = 3
 
-	const maxLines = 5
-	if len(lines) > maxLines || len(found) > 1 {
+	worst := found[0]
+	render := func(steps int) []string {
+		shown := worst
+		shown.Do = worst.Do[:min(steps, len(worst.Do))]
+
+		page := f.page(width)
+		page.Findings([]inspect.Finding{shown})
+
+		return linesOf(page)
+	}
+
+	what := len(render(0))
+	lines := slices.Delete(render(1), min(what, maxLines), what)
+
+	if what > maxLines || len(worst.Do) > 1 || len(found) > 1 {
 		count := screen.Count(len(found), "problem", "problems")
-		lines = lines[:min(len(lines), maxLines)]
 		lines = append(lines, ink.Faint(fmt.Sprintf("          %s (press 4)", count)))
 	}
 
@@ -173,7 +186,7 @@ func (f *frame) text(width int) []string {
 }
 
 func (f *frame) page(width int) *inspect.Page {
-	return &inspect.Page{Width: max(1, width-1), Names: f.Names}
+	return &inspect.Page{Width: max(1, width-1), Names: f.Names, Connection: f.connection}
 }
 
 func linesOf(page *inspect.Page) []string {

@@ -39,6 +39,9 @@ type Config struct {
 
 	// Lags returns the lag of each partition. It is called every ten seconds, and may be nil.
 	Lags func(ctx context.Context, s *groups.Snapshot) (map[string]*int64, error)
+
+	// Connection holds the flags that advised commands need to reach the same etcd.
+	Connection []string
 }
 
 // Run shows a group until the user quits or ctx is canceled. It returns an error if the mirror stops.
@@ -114,6 +117,7 @@ func (m *model) refresh(now time.Time) {
 	}
 
 	m.frame.name = m.config.Title()
+	m.frame.connection = m.config.Connection
 	m.frame.etcd = m.config.Pulse()
 
 	// While etcd is unreachable, the mirror may be stale. If the frame's clock kept running, healthy partitions would

@@ -80,8 +80,7 @@ func (f *frame) fullTable() inspect.Table {
 			return f.owner == "" || p.OwnerID == f.owner
 		})
 
-		all = f.PartitionTable(shown, true, f.at)
-		all = all.Named(f.Names)
+		all = f.PartitionTable(shown, f.Names, true, f.at)
 	case members:
 		all = inspect.MemberTable(f.Members, f.at)
 		all.Drop("WEIGHT", "CAPACITY", "WHY")

@@ -18,8 +18,9 @@ const setName = (element, name) => { if (element.textContent !== name) element.r
 // prose returns the nodes of a text that never breaks inside a flag or a short name.
 const prose = (text) => text.split(/((?<!\S)(?:--?\w|…)\S*)/).flatMap((part, i) =>
   (i % 2 ? make("span", { class: "word" }, part) : breakable(part, /(?<=\/)/)));
-// advice returns the nodes of a text with commands.
-const advice = (spans) => (spans ?? []).flatMap(({ text, code }) => (code ? make("code", {}, ...prose(text)) : prose(text)));
+// advice returns a paragraph for each step, with its command on a line of its own.
+const advice = (steps) => (steps ?? []).map(({ text, command }) =>
+  make("p", { class: "step" }, ...prose(text), ...(command ? [" ", make("code", {}, ...prose(command))] : [])));
 
 const names = new Map(); // by owner ID, if they differ from it
 const nameOf = (owner) => names.get(owner) ?? owner;
@@ -345,7 +346,7 @@ const showFindings = (list, all) => {
   const key = JSON.stringify(all);
   if (list.dataset.key === key) return;
   list.dataset.key = key;
-  list.replaceChildren(...all.map((f) => make("li", { class: f.severity }, make("strong", {}, ...prose(f.what)), make("p", {}, ...advice(f.do)))));
+  list.replaceChildren(...all.map((f) => make("li", { class: f.severity }, make("strong", {}, ...prose(f.what)), ...advice(f.do))));
   list.hidden = !all.length;
 };
 
@@ -364,8 +365,7 @@ const showPartition = () => {
   $("#partition").hidden = !p;
   if (!p) return;
   setText($("#partition-title"), `Partition ${p.partition}`);
-  const hint = [{ text: "See: " }, { text: "tenure partition show", code: true }];
-  const error = /failing|failed/.test(p.condition?.state) && (p.condition.error ?? hint);
+  const error = p.show_error && (p.condition.error ?? p.show_error);
   const facts = [["State", p.state], ["Reason", p.condition?.reason], ["Error", error], ["Details", p.condition?.output], ["What to do", p.next],
     ["Owner", p.owner_id && (nameOf(p.owner_id).startsWith("…") ? p.owner_id : [...new Set([nameOf(p.owner_id), p.owner_id])].join(", "))], ["Since", ago(time(p.since))], ["It moved", p.reason],
     ["Checkpoint", p.checkpoint ? `${p.checkpoint.sequence_number === undefined ? "an offset" : `sequence:${p.checkpoint.sequence_number}`}${written(p) ? `, ${ago(written(p))} ago` : ""}` : "none"],

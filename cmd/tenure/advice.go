@@ -1,0 +1,47 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+)
+
+// connection returns the flags that an advised command needs to reach the same etcd and prefix as this one. It omits
+// those that came from the environment, which the pasted command shares, and those that may contain a secret.
+func (a *app) connection() (flags []string) {
+	for _, name := range append(connectionFlags(), "dev", "dev-dir", "prefix") {
+		flag := a.globalFlags.Lookup(name)
+		value := flag.Value.String()
+
+		switch {
+		case !flag.Changed, a.variables[name] != "", maybeSecret(name, value):
+		case flag.Value.Type() == "bool":
+			flags = append(flags, strings.TrimSuffix("--"+name+"="+value, "=true"))
+		case name == "user":
+			user, _, _ := strings.Cut(value, ":")
+			flags = append(flags, "--user", user)
+		default:
+			flags = append(flags, "--"+name, value)
+		}
+	}
+
+	return flags
+}
+
+// maybeSecret reports whether a flag may hold a password or a key instead of an address or a path. [app.hide] does not
+// suffice, because errors in the arguments are reported before it knows the [misplaced] settings.
+func maybeSecret(flag, value string) bool {
+	if slices.Contains(pathFlags(), flag) {
+		_, err := os.Stat(value)
+		return err != nil
+	}
+
+	return flag == "endpoints" && strings.Contains(value, "@")
+}
+
+// newPage returns an empty page of the given width, whose advised commands can be pasted.
+func (a *app) newPage(width int) *inspect.Page {
+	return &inspect.Page{Width: width, Connection: a.connection()}
+}
