@@ -1,0 +1,263 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/ledger"
+)
+
+// notRunHere returns the advised commands that [TestAdvice_CommandsWork] does not run, with the reasons.
+func notRunHere() map[string]string {
+	const inDeploy = "only integration/deploy has etcdctl; see its TestAdvice_EtcdctlCommandsWork"
+
+	return map[string]string{
+		"etcdctl compact":                   inDeploy,
+		"etcdctl defrag --cluster":          inDeploy,
+		"etcdctl alarm disarm":              inDeploy,
+		"etcdctl alarm list":                inDeploy,
+		"etcdctl endpoint status --cluster": inDeploy,
+	}
+}
+
+// adviceCases returns the cases of [TestAdvice_CommandsWork]. Each brings about a situation, follows the advice that a
+// command prints in it, and checks what the advice has promised.
+func adviceCases() map[string]func(*situation) {
+	all := make(map[string]func(*situation))
+	for _, cases := range []map[string]func(*situation){errorCases(), recordCases(), fleetCases()} {
+		maps.Copy(all, cases)
+	}
+
+	return all
+}
+
+const showGroup = "group show orders/billing"
+
+// errorCases follow the advice of commands that fail.
+func errorCases() map[string]func(*situation) {
+	return map[string]func(*situation){
+		"unknown group": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+			require.Contains(s.t, s.follow("group show orders/biling", "tenure group list"), "local/orders/billing")
+		},
+		"unknown member": func(s *situation) {
+			s.put("member/a", `{"owner_id":"a"}`)
+			require.Contains(s.t, s.follow("member show orders/billing b", "tenure member list"), "\na ")
+		},
+		"unknown partition": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+			require.Contains(s.t, s.follow("partition show orders/billing 7", "tenure partition list"), "\n0 ")
+		},
+		"top without a terminal": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+			require.Contains(s.t, s.follow("top orders/billing", "tenure partition list"), `"sequence_number": 1`)
+		},
+		"top with several groups": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+			s.records.put("/tenure/v1/local/orders/support/checkpoint/0", `{"sequence_number":1}`)
+
+			list := onTerminal(s.t, "top", "--endpoints", s.fleet.endpoints)
+			list.shows("tenure top GROUP", s.fleet.endpoints)
+
+			onTerminal(s.t, s.pick(list.text(), "tenure top", "GROUP", "orders/support")...).shows("q quit")
+		},
+	}
+}
+
+// recordCases follow the advice of findings that need no running member.
+func recordCases() map[string]func(*situation) {
+	return map[string]func(*situation){
+		"long error": func(s *situation) {
+			s.put("ownership/0", `{"owner_id":"a"}`)
+			s.put("condition/0", `{"owner_id":"a","count":7,"error":"exit status 1\nno database"}`)
+			require.Contains(s.t, s.follow(showGroup, "tenure partition show"), "no database")
+		},
+		"removed partitions with awkward IDs": func(s *situation) {
+			for _, id := range []string{"--all", "-1", "$a%20%27b", "0"} {
+				s.put("checkpoint/"+id, `{"sequence_number":1}`)
+			}
+
+			s.put("control/partitions", `{"partitions":["0"]}`)
+
+			s.follow(showGroup, "tenure checkpoint delete")
+			require.Contains(s.t, s.output(showGroup), "1 partitions, 0 owned, 1 checkpoints")
+		},
+		"disputed partition": func(s *situation) {
+			s.put("control/partitions", `{"partitions":["0","1"]}`)
+			s.put("member/a", `{"owner_id":"a","lacks":["1"]}`)
+			s.put("member/b", `{"owner_id":"b"}`)
+
+			s.follow(showGroup, "tenure partition remove")
+			s.cured(showGroup, "listed by")
+		},
+		"database without a record": func(s *situation) {
+			summary := ledger.Summary{Record: "r", Missing: time.Now()}.Encode()
+			s.put("checkpoint/0", fmt.Sprintf(`{"sequence_number":812,"ledger":%q}`, summary))
+
+			s.follow(showGroup, "tenure checkpoint reset")
+			require.NotContains(s.t, s.output("checkpoint list orders/billing"), "812")
+		},
+		"skipped event, and more problems than fit": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":812}`)
+			s.put("aside/0/812", `{"error":"damaged picture"}`)
+			for i := range 6 {
+				s.records.put(fmt.Sprintf("/tenure/v1/local/stopped/%d/checkpoint/0", i), `{"sequence_number":1}`)
+			}
+
+			// On a busy machine, the doctor finds that etcd is slow, and fails.
+			doctor := command(s.t, nil, s.pick(s.output("group list"), "tenure doctor")...)
+			require.Contains(s.t, doctor.stdout, "local/stopped/5: partition 0 is unowned")
+			require.Contains(s.t, doctor.stdout, "NOTE     local/orders/billing: 1 event was skipped")
+
+			r := command(s.t, nil, s.pick(doctor.stdout, "tenure event list")...)
+			r.require(s.t, exitOK)
+			require.Contains(s.t, r.stdout, "damaged picture")
+		},
+	}
+}
+
+// failAt returns a handler that fails at event 1 of partition 0 until it is fixed.
+func failAt(err error) (handle func(context.Context, consumer.Event[string]) error, fix func()) {
+	var isFixed atomic.Bool
+	handle = func(_ context.Context, e consumer.Event[string]) error {
+		if e.Value == "0" && e.Position.SequenceNumber() == 1 && !isFixed.Load() {
+			return err
+		}
+
+		return nil
+	}
+
+	return handle, func() { isFixed.Store(true) }
+}
+
+// fleetCases follow the advice of findings about running members.
+func fleetCases() map[string]func(*situation) {
+	errBroken := errors.New("no database")
+	succeed := func(context.Context, consumer.Event[string]) error { return nil }
+
+	return map[string]func(*situation){
+		"failing handler": func(s *situation) {
+			// The worker fails until a file exists.
+			s.fleet.run("--", "sh", "-c", `test -e "$BEATS/proceed" || exit 1`+beater)
+
+			// The state lasts for 15 s after the fix, so we look at the workers.
+			s.follow(showGroup, "tenure partition retry local/orders/billing 0 1")
+			s.fleet.proceed()
+			s.fleet.awaitBeats(nil)
+		},
+		"wrong delay": func(s *situation) {
+			handle, fix := failAt(tenure.RetryAfter(time.Hour, errBroken))
+			s.consume("a", handle)
+			s.awaitRecord("checkpoint/0", "retries")
+			fix()
+
+			s.follow(showGroup, "tenure partition retry")
+			s.cured(showGroup, "failing")
+		},
+		"poison event": func(s *situation) {
+			handle, _ := failAt(errBroken)
+			s.consume("a", handle)
+
+			s.follow(showGroup, "tenure event skip")
+			s.cured(showGroup, "failing")
+		},
+		"partition paused by its owner": func(s *situation) {
+			s.put("control/pause/0", `{"reason":"the stream has gone back","failed":true}`)
+			s.consume("a", succeed)
+
+			s.follow(showGroup, "tenure partition resume")
+			s.await(showGroup, "2 owned")
+		},
+		"hung handler of the only member": func(s *situation) {
+			// The first call hangs. It is slow after half the drain timeout.
+			var hasHung atomic.Bool
+			s.drainTimeout = time.Second
+			s.consume("a", func(ctx context.Context, _ consumer.Event[string]) error {
+				if hasHung.CompareAndSwap(false, true) {
+					<-ctx.Done()
+				}
+
+				return ctx.Err()
+			})
+
+			s.follow(showGroup, "tenure partition release")
+			s.cured(showGroup, "slow")
+		},
+		"stuck move": func(s *situation) {
+			// The workers of a ignore the request to stop, until the case ends.
+			a := s.fleet.run("--owner-id", "a", "--drain-timeout", "10m", "--output", "raw", "--", "sh", "-c",
+				`trap '' TERM; echo ready; until test -e "$BEATS/proceed"; do sleep 0.1; done`)
+			s.t.Cleanup(s.fleet.proceed)
+
+			a.says("ready")
+			a.says("ready")
+			s.fleet.run("--owner-id", "b", "--", "sh", "-c", beater)
+
+			s.follow(showGroup, "tenure partition release")
+			s.cured(showGroup, "moving")
+		},
+		"broken member": func(s *situation) {
+			s.fleet.run("--owner-id", "good", "--", "sh", "-c", beater)
+			s.fleet.run("--owner-id", "bad", "--", "false")
+
+			s.follow(showGroup, "tenure member drain")
+			s.cured(showGroup, "failing")
+		},
+		"failed parts": func(s *situation) {
+			require.Error(s.t, s.fleet.runJob("exit 1").ended())
+
+			s.follow(showGroup, "tenure partition retry local/orders/billing 0 1")
+			s.cured(showGroup, "failed")
+		},
+	}
+}
+
+// An advised command reaches the same etcd and prefix, with the same TLS settings and user.
+func TestAdvice_RepeatsConnectionFlags(t *testing.T) {
+	t.Parallel()
+
+	s := secure(t)
+	file := filepath.Join(t.TempDir(), "it's a password")
+	require.NoError(t, os.WriteFile(file, []byte(password), 0o600))
+
+	// This user may read only its own prefix.
+	own := append(s.flags("stranger"), "--endpoints", s.endpoints, "--password-file", file, "--prefix", "/tenure/v2")
+	dev := []string{"--dev", "--dev-dir", devFolder(t)}
+
+	for _, flags := range [][]string{own, dev} {
+		r := command(t, map[string]string{"TENURE_DEV_LINGER": "0s"}, append([]string{"group", "show", "a/"}, flags...)...)
+		args := (&situation{t: t}).pick(r.stderr, "tenure group list")
+		require.ElementsMatch(t, flags, args[2:])
+
+		command(t, map[string]string{"TENURE_DEV_LINGER": "0s"}, args...).require(t, exitOK)
+	}
+}
+
+func TestAdvice_OmitsSecretsAndEnvironment(t *testing.T) {
+	t.Parallel()
+
+	for flags, want := range map[string]string{
+		"--user ann:" + password:                       " --user ann",
+		"--endpoints ann:" + password + ",x@etcd:2379": "",
+		"--password-file " + password:                  "",
+		"--key abc":                                    "",
+		"--insecure-skip-tls-verify=false":             " --insecure-skip-tls-verify=false",
+	} {
+		args := slices.Concat([]string{"group", "show", "a/"}, strings.Fields(flags))
+		command(t, map[string]string{"TENURE_PREFIX": "/mine"}, args...).
+			require(t, exitUsage, "\n    tenure group list"+want+"\n")
+	}
+}
