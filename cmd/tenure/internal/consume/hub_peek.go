@@ -109,8 +109,8 @@ func (c *Client) peekPartition(
 			return errors.Join(err, ctx.Err())
 		case isLinkOwned(hubErr):
 			return c.inUse(partition, advice.Text("Looking needs a consumer group of its own. Create one, and give it "+
-				"as --group "+
-				c.Group().Stream+"/NAME.\nThe Basic tier allows no second one. The other program was not disturbed."))
+				"as --group "+c.Group().Stream+"/NAME.\n"+
+				"The Basic tier allows no second one. The other program was not disturbed."))
 		case isNotFound(hubErr):
 			return &problem.Error{
 				Kind: problem.EventHubs, Do: advice.Text("Check --group, or create the consumer group."),
