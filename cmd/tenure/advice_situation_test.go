@@ -55,7 +55,7 @@ func TestAdvice_CommandsWork(t *testing.T) {
 		}
 
 		for _, c := range callsInSource(t) {
-			if c.function == "advice.Run" && notRunHere()[c.arguments[1]] == "" {
+			if c.function == "advice.Run" && notRunHere()[c.arguments[0]]+notRunHere()[c.arguments[1]] == "" {
 				assert.True(t, slices.ContainsFunc(followed, c.prints), "%s: no case follows %q", c.at, c.arguments[:2])
 			}
 		}
@@ -139,7 +139,7 @@ func (s *situation) consume(owner string, handle func(context.Context, consumer.
 func (s *situation) output(line string) string {
 	s.t.Helper()
 
-	r := command(s.t, nil, append(shellWords(s.t, line), "--endpoints", s.fleet.endpoints)...)
+	r := command(s.t, nil, append([]string{"--endpoints", s.fleet.endpoints}, shellWords(s.t, line)...)...)
 	return r.stdout + r.stderr
 }
 
@@ -169,7 +169,14 @@ func (s *situation) cured(line, text string) {
 func (s *situation) follow(line, advised string, fill ...string) string {
 	s.t.Helper()
 
-	args := s.pick(s.await(line, "  "+advised), advised, fill...)
+	return s.followIn(s.await(line, "  "+advised), advised, fill...)
+}
+
+// followIn is like follow, for the output of a command that must not be repeated.
+func (s *situation) followIn(output, advised string, fill ...string) string {
+	s.t.Helper()
+
+	args := s.pick(output, advised, fill...)
 	if s.onlyPrints {
 		return ""
 	}

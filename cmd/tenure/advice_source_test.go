@@ -20,8 +20,8 @@ import (
 // unconverted lists the files whose advice is still being converted, and the cases that depend on those changes.
 func unconverted() []string {
 	return []string{
-		"arguments.go", "root.go", "run.go", "checkpoint_reset.go", "checkpoint_transfer.go", "checkpoint_truncate.go",
-		"event.go", "group.go", "operator.go", "partition.go", "partition_move.go", "partition_retry.go",
+		"arguments.go", "root.go",
+		"operator.go", "member_cordon.go", "partition.go", "partition_move.go", "partition_retry.go",
 		"internal/control/control.go",
 		"failing handler",
 	}

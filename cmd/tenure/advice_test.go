@@ -18,9 +18,10 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/ledger"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
-// notRunHere returns the advised commands that [TestAdvice_CommandsWork] does not run, with the reasons.
+// notRunHere returns the commands or texts of the advice that [TestAdvice_CommandsWork] omits, with the reasons.
 func notRunHere() map[string]string {
 	const inDeploy = "only integration/deploy has etcdctl; see its TestAdvice_EtcdctlCommandsWork"
 
@@ -30,6 +31,9 @@ func notRunHere() map[string]string {
 		"etcdctl alarm disarm":              inDeploy,
 		"etcdctl alarm list":                inDeploy,
 		"etcdctl endpoint status --cluster": inDeploy,
+
+		"ulimit -n": "only root can raise the limit again once a test has lowered it",
+		"Workers must report both sequence_number and offset. Delete these checkpoints, or set each:": "it needs a hub",
 	}
 }
 
@@ -37,7 +41,7 @@ func notRunHere() map[string]string {
 // command prints in it, and checks what the advice has promised.
 func adviceCases() map[string]func(*situation) {
 	all := make(map[string]func(*situation))
-	for _, cases := range []map[string]func(*situation){errorCases(), recordCases(), fleetCases()} {
+	for _, cases := range []map[string]func(*situation){errorCases(), changeCases(), recordCases(), fleetCases()} {
 		maps.Copy(all, cases)
 	}
 
@@ -61,6 +65,16 @@ func errorCases() map[string]func(*situation) {
 			s.put("checkpoint/0", `{"sequence_number":1}`)
 			require.Contains(s.t, s.follow("partition show orders/billing 7", "tenure partition list"), "\n0 ")
 		},
+		"program that is not executable": func(s *situation) {
+			script := filepath.Join(s.t.TempDir(), "my script")
+			require.NoError(s.t, os.WriteFile(script, []byte("#!/bin/sh\n"), 0o600))
+
+			output := s.output("run --group orders/billing --partitions 1 -- '" + script + "'")
+			require.NoError(s.t, testkit.Command("chmod", s.pick(output, "chmod +x")...).Run())
+
+			_, err := findProgram(script)
+			require.NoError(s.t, err)
+		},
 		"top without a terminal": func(s *situation) {
 			s.put("checkpoint/0", `{"sequence_number":1}`)
 			require.Contains(s.t, s.follow("top orders/billing", "tenure partition list"), `"sequence_number": 1`)
@@ -73,6 +87,107 @@ func errorCases() map[string]func(*situation) {
 			list.shows("tenure top GROUP", s.fleet.endpoints)
 
 			onTerminal(s.t, s.pick(list.text(), "tenure top", "GROUP", "orders/support")...).shows("q quit")
+		},
+	}
+}
+
+// changeCases follow the advice of commands that change or delete checkpoints.
+func changeCases() map[string]func(*situation) {
+	const list = "checkpoint list orders/billing"
+
+	return map[string]func(*situation){
+		"undo of a reset": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":812}`)
+			reset := command(s.t, nil, strings.Fields("checkpoint reset orders/billing 0 --to earliest --endpoints "+
+				s.fleet.endpoints)...)
+
+			file := filepath.Join(s.t.TempDir(), "undo")
+			require.NoError(s.t, os.WriteFile(file, []byte(reset.stdout), 0o600))
+
+			s.followIn(reset.stderr, "tenure checkpoint import", "FILE", file)
+			s.await(list, "812")
+		},
+		"reset of an owned partition": func(s *situation) {
+			const reset = "checkpoint reset orders/billing 0 --to sequence:100000"
+			s.fleet.run("--", "sh", "-c", beater)
+			s.fleet.awaitBeats(nil)
+
+			s.follow(reset, "tenure partition pause")
+			require.Contains(s.t, s.output(reset), "To undo")
+		},
+		"changes that would drop an offset": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":812,"offset":"a"}`)
+
+			s.follow("event skip orders/billing 0 813", "tenure event skip", "OFFSET", "after-skip")
+			s.await(list, "after-skip")
+
+			s.follow("checkpoint reset orders/billing 0 --to sequence:9", "tenure checkpoint reset", "OFFSET", "after-reset")
+			s.await(list, "after-reset")
+
+			s.follow("checkpoint truncate orders/billing 0 --after 5", "tenure checkpoint reset", "OFFSET", "after-cut")
+			s.await(list, "after-cut")
+		},
+		"changes that need a sequence number": func(s *situation) {
+			s.put("checkpoint/0", `{"offset":"a"}`)
+
+			s.follow("event skip orders/billing 0 7", "tenure checkpoint reset", "OFFSET", "after-skip")
+			s.await(list, "after-skip")
+
+			s.follow("checkpoint truncate orders/billing 0 --after 5", "tenure checkpoint reset", "POSITION", "earliest")
+			s.cured(list, "after-skip")
+		},
+		"truncation of a paused partition": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":812}`)
+			s.put("control/pause/0", `{"failed":true}`)
+
+			s.followIn(s.output("checkpoint truncate orders/billing 0 --after 5"), "tenure partition resume")
+			s.cured(showGroup, "failing")
+		},
+		"export of a corrupt checkpoint": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":`)
+
+			s.follow("checkpoint export orders/billing", "tenure checkpoint reset", "PARTITION", "0", "POSITION", "sequence:7")
+			s.await("checkpoint export orders/billing", `"sequence_number":7`)
+		},
+		"skipping and forgetting": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":811}`)
+			s.follow("event skip orders/billing 0 900", "tenure partition show")
+
+			skipped := s.output("event skip orders/billing 0 812")
+			require.Contains(s.t, s.follow("event forget orders/billing", "tenure event list"), "812")
+
+			s.followIn(skipped, "tenure event forget")
+			s.cured("event list orders/billing", "812")
+		},
+		"deletion by a short name": func(s *situation) {
+			s.records.put("/tenure/v1/shop.servicebus.windows.net/orders/$default/checkpoint/0", `{"sequence_number":1}`)
+
+			s.follow("group delete 'orders/$default'", "tenure group delete")
+			s.cured("group list", "orders")
+		},
+		"deletion of a group with a member": func(s *situation) {
+			s.put("member/a", `{"owner_id":"a"}`)
+			s.follow("group delete orders/billing", "tenure member list")
+		},
+		"deletion of a group that an SDK client reads": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+			s.put("processor/1", `{"host":"web-3","unclaimed":["0"]}`)
+			require.Contains(s.t, s.follow("group delete orders/billing", "tenure partition list"), "no claim")
+		},
+		"deletion of a group that changes": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+
+			// A member joins while the command prints what it is about to delete.
+			join := writerFunc(func(text []byte) (int, error) {
+				s.put("member/a", `{"owner_id":"a"}`)
+				return len(text), nil
+			})
+
+			var stderr syncBuffer
+			run([]string{"group", "delete", "orders/billing", "--endpoints", s.fleet.endpoints}, join, &stderr,
+				func(string) (string, bool) { return "", false })
+
+			require.Contains(s.t, s.followIn(stderr.String(), "tenure group show"), "\na ")
 		},
 	}
 }

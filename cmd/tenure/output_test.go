@@ -85,7 +85,8 @@ func (s *seen) put(key, value string) {
 	s.t.Helper()
 	lease := clientv3.LeaseID(0)
 	kind := path.Base(path.Dir(key))
-	if slices.Contains([]string{"ownership", "member", "grace", "planner", "condition", "consumption"}, kind) {
+	leased := []string{"ownership", "member", "grace", "planner", "condition", "consumption", "processor"}
+	if slices.Contains(leased, kind) {
 		lease = s.lease
 	}
 	_, err := s.client.Put(s.t.Context(), key, value, clientv3.WithLease(lease))
