@@ -37,7 +37,6 @@ func TestAdvice_CommandsWork(t *testing.T) {
 			t.Parallel()
 
 			s := newSituation(t)
-			s.onlyPrints = slices.Contains(unconverted(), name)
 			test(s)
 
 			mu.Lock()
@@ -71,8 +70,7 @@ type situation struct {
 
 	drainTimeout time.Duration // of consumers; 0 for the default
 
-	followed   []string // each step whose command was run: its text, a line break and the command
-	onlyPrints bool     // see [unconverted]
+	followed []string // each step whose command was run: its text, a line break and the command
 }
 
 func newSituation(t *testing.T) *situation {
@@ -108,6 +106,26 @@ func (s *situation) awaitRecord(key, text string) {
 		require.NotEmpty(c, found.Kvs)
 		assert.Contains(c, string(found.Kvs[0].Value), text)
 	}, time.Minute, 20*time.Millisecond)
+}
+
+// join starts a member whose workers are healthy, and waits until it is in the group.
+func (s *situation) join(owner string) {
+	s.t.Helper()
+
+	s.fleet.run("--owner-id", owner, "--", "sh", "-c", beater)
+	s.await("member list orders/billing", "\n"+owner+" ")
+}
+
+// joinStuck starts a member, and waits until it runs both partitions. Its workers ignore the request to stop.
+func (s *situation) joinStuck(owner string) {
+	s.t.Helper()
+
+	member := s.fleet.run("--owner-id", owner, "--drain-timeout", "10m", "--output", "raw", "--", "sh", "-c",
+		`trap '' TERM; echo ready; until test -e "$BEATS/proceed"; do sleep 0.1; done`)
+	s.t.Cleanup(s.fleet.proceed)
+
+	member.says("ready")
+	member.says("ready")
 }
 
 // consume runs a consumer of the group, whose partitions have the events 0 to 2. Their value is the partition's ID.
@@ -176,12 +194,7 @@ func (s *situation) follow(line, advised string, fill ...string) string {
 func (s *situation) followIn(output, advised string, fill ...string) string {
 	s.t.Helper()
 
-	args := s.pick(output, advised, fill...)
-	if s.onlyPrints {
-		return ""
-	}
-
-	r := command(s.t, nil, args...)
+	r := command(s.t, nil, s.pick(output, advised, fill...)...)
 	r.require(s.t, exitOK)
 
 	return r.stdout

@@ -17,15 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// unconverted lists the files whose advice is still being converted, and the cases that depend on those changes.
-func unconverted() []string {
-	return []string{
-		"arguments.go", "root.go",
-		"operator.go", "member_cordon.go", "partition.go", "partition_move.go", "partition_retry.go",
-		"internal/control/control.go",
-		"failing handler",
-	}
-}
+// unconverted lists the files whose advice is still being converted.
+func unconverted() []string { return []string{"arguments.go", "root.go"} }
 
 // unknown stands for a part of a string that is not constant.
 const unknown = "\x00"

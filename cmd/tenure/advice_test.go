@@ -41,7 +41,9 @@ func notRunHere() map[string]string {
 // command prints in it, and checks what the advice has promised.
 func adviceCases() map[string]func(*situation) {
 	all := make(map[string]func(*situation))
-	for _, cases := range []map[string]func(*situation){errorCases(), changeCases(), recordCases(), fleetCases()} {
+	for _, cases := range []map[string]func(*situation){
+		errorCases(), changeCases(), controlCases(), recordCases(), fleetCases(),
+	} {
 		maps.Copy(all, cases)
 	}
 
@@ -192,6 +194,95 @@ func changeCases() map[string]func(*situation) {
 	}
 }
 
+// controlCases follow the advice of the commands that control a fleet, when these do not reach their goal.
+func controlCases() map[string]func(*situation) {
+	const briefly = " --timeout 100ms"
+
+	return map[string]func(*situation){
+		"drain of the only member": func(s *situation) {
+			s.join("a")
+			s.await(showGroup, "2 owned")
+
+			s.follow("member drain orders/billing a"+briefly, "tenure member uncordon")
+			s.await(showGroup, "2 owned")
+		},
+		"drain of a stuck member": func(s *situation) {
+			s.joinStuck("a")
+			s.join("b")
+
+			s.follow("member drain orders/billing a"+briefly, "tenure partition release")
+		},
+		"release from the only member": func(s *situation) {
+			s.join("a")
+			s.await(showGroup, "2 owned")
+
+			s.follow("partition release orders/billing 0", "tenure partition release")
+		},
+		"release from an SDK client": func(s *situation) {
+			s.put("ownership/0", `{"owner_id":"client"}`)
+			s.join("a")
+
+			s.follow("partition release orders/billing 0", "tenure partition release")
+			s.await(showGroup, "\na       2 ")
+		},
+		"pin to a cordoned member": func(s *situation) {
+			s.put("control/partitions", `{"partitions":["0"]}`)
+			s.put("member/a", `{"owner_id":"a"}`)
+			s.put("control/cordon/a", `{}`)
+
+			s.follow("partition pin orders/billing 0 --to a", "tenure member uncordon")
+			s.follow("partition pin orders/billing 0 --to a"+briefly, "tenure member show")
+		},
+		"pin of a paused partition": func(s *situation) {
+			s.put("control/pause/0", `{}`)
+			s.put("control/pause/1", `{"reason":"the stream has gone back","failed":true}`)
+			s.join("a")
+
+			s.follow("partition pin orders/billing 0 --to a", "tenure partition resume")
+			require.Contains(s.t, s.follow("partition pin orders/billing 1 --to a", "tenure partition show"), "gone back")
+		},
+		"pin of a failed part": func(s *situation) {
+			s.put("control/finished/0", `{"failed":true}`)
+			s.fleet.runJob(`until test -e "$BEATS/proceed"; do sleep 0.1; done`, "--owner-id", "a", "--capacity", "2")
+			s.t.Cleanup(s.fleet.proceed)
+			s.await(showGroup, "1 running")
+
+			s.follow("partition pin orders/billing 0 --to a", "tenure partition retry")
+			s.await(showGroup, "2 running")
+		},
+		"partition reserved for an absent member": func(s *situation) {
+			s.put("grace/away", `{"seconds":600}`)
+			s.put("assignment/away", `{"partitions":["0"]}`)
+			s.join("a")
+
+			s.follow("partition pin orders/billing 0 --to away"+briefly, "tenure member drain")
+			s.await(showGroup, "2 owned")
+		},
+		"planner that does not act": func(s *situation) {
+			s.put("member/a", `{"owner_id":"a"}`)
+			s.put("assignment/a", `{"partitions":["0"]}`)
+			s.put("ownership/0", `{"owner_id":"a"}`)
+			s.put("assignment/b", `{"partitions":["1"]}`)
+			s.put("member/b", `{"owner_id":"b"}`)
+			s.put("ownership/1", `{"owner_id":"b"}`)
+
+			s.follow("partition pause orders/billing 0"+briefly, "tenure group show")
+			s.follow("partition release orders/billing 1"+briefly, "tenure member list")
+		},
+		"retry of a healthy partition": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+			s.follow("partition retry orders/billing 0", "tenure partition list")
+		},
+		"removal of a partition with a checkpoint": func(s *situation) {
+			s.put("control/partitions", `{"partitions":["0","1"]}`)
+			s.put("checkpoint/1", `{"sequence_number":812}`)
+
+			s.followIn(s.output("partition remove orders/billing 1"), "tenure checkpoint delete")
+			s.cured("partition list orders/billing", "812")
+		},
+	}
+}
+
 // recordCases follow the advice of findings that need no running member.
 func recordCases() map[string]func(*situation) {
 	return map[string]func(*situation){
@@ -214,9 +305,12 @@ func recordCases() map[string]func(*situation) {
 			s.put("control/partitions", `{"partitions":["0","1"]}`)
 			s.put("member/a", `{"owner_id":"a","lacks":["1"]}`)
 			s.put("member/b", `{"owner_id":"b"}`)
+			advised := s.output(showGroup)
 
-			s.follow(showGroup, "tenure partition remove")
-			s.cured(showGroup, "listed by")
+			// As the advice says, b restarts with the same partitions as a.
+			s.put("member/b", `{"owner_id":"b","lacks":["1"]}`)
+			s.followIn(advised, "tenure partition remove")
+			s.cured(showGroup, "partition 1")
 		},
 		"database without a record": func(s *situation) {
 			summary := ledger.Summary{Record: "r", Missing: time.Now()}.Encode()
@@ -312,20 +406,14 @@ func fleetCases() map[string]func(*situation) {
 			s.cured(showGroup, "slow")
 		},
 		"stuck move": func(s *situation) {
-			// The workers of a ignore the request to stop, until the case ends.
-			a := s.fleet.run("--owner-id", "a", "--drain-timeout", "10m", "--output", "raw", "--", "sh", "-c",
-				`trap '' TERM; echo ready; until test -e "$BEATS/proceed"; do sleep 0.1; done`)
-			s.t.Cleanup(s.fleet.proceed)
-
-			a.says("ready")
-			a.says("ready")
-			s.fleet.run("--owner-id", "b", "--", "sh", "-c", beater)
+			s.joinStuck("a")
+			s.join("b")
 
 			s.follow(showGroup, "tenure partition release")
 			s.cured(showGroup, "moving")
 		},
 		"broken member": func(s *situation) {
-			s.fleet.run("--owner-id", "good", "--", "sh", "-c", beater)
+			s.join("good")
 			s.fleet.run("--owner-id", "bad", "--", "false")
 
 			s.follow(showGroup, "tenure member drain")

@@ -39,7 +39,8 @@ func TestEventSkip_WorkerWithOffsetsRepeatsNothing(t *testing.T) {
 
 	// Neither way to skip the event may drop the offset.
 	f.operate("event skip orders/billing 0 4").
-		require(t, exitUsage, "(at sequence:3,offset:3)", "tenure event skip local/orders/billing 0 4 --offset OFFSET\n")
+		require(t, exitUsage, "(at sequence:3,offset:3)",
+			"tenure event skip local/orders/billing 0 4 --offset OFFSET --endpoints "+f.endpoints+"\n")
 	f.operate("checkpoint reset orders/billing 1 --to sequence:4").
 		require(t, exitUsage, "tenure checkpoint reset local/orders/billing 1 --to sequence:4,offset:OFFSET\n")
 	f.operate("event skip orders/billing 1 4").
