@@ -42,9 +42,11 @@ func TestEventSkip_WorkerWithOffsetsRepeatsNothing(t *testing.T) {
 		require(t, exitUsage, "(at sequence:3,offset:3)",
 			"tenure event skip local/orders/billing 0 4 --offset OFFSET --endpoints "+f.endpoints+"\n")
 	f.operate("checkpoint reset orders/billing 1 --to sequence:4").
-		require(t, exitUsage, "tenure checkpoint reset local/orders/billing 1 --to sequence:4,offset:OFFSET\n")
+		require(t, exitUsage,
+			"tenure checkpoint reset local/orders/billing 1 --to sequence:4,offset:OFFSET --endpoints "+f.endpoints+"\n")
 	f.operate("event skip orders/billing 1 4").
-		require(t, exitUsage, "tenure checkpoint reset local/orders/billing 1 --force --to offset:OFFSET\n")
+		require(t, exitUsage,
+			"tenure checkpoint reset local/orders/billing 1 --force --to offset:OFFSET --endpoints "+f.endpoints+"\n")
 
 	// The operator follows the advice, and each worker continues after the event.
 	f.operate("event skip orders/billing 0 4 --offset 4").require(t, exitOK)

@@ -27,7 +27,8 @@ func TestMemberDrain_FailsUntilOthersOwnPartitions(t *testing.T) {
 
 	// A second command never sees a own the partition, and does not succeed either.
 	f.operate("member drain orders/billing a --timeout 1ms").
-		require(t, exitFailure, why, "The drain was not undone", "\n    tenure member uncordon local/orders/billing a\n")
+		require(t, exitFailure, why, "The drain was not undone",
+			"\n    tenure member uncordon local/orders/billing a --endpoints "+f.endpoints+"\n")
 
 	// A new member takes the partition.
 	f.run("--owner-id", "c", "--", "sh", "-c", beater)
