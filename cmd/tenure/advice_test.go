@@ -77,6 +77,16 @@ func errorCases() map[string]func(*situation) {
 			_, err := findProgram(script)
 			require.NoError(s.t, err)
 		},
+		"job in the group of a stream": func(s *situation) {
+			s.put("control/kind", `{"kind":"stream"}`)
+			s.put("checkpoint/0", `{"sequence_number":1}`)
+
+			refused := s.fleet.runJob("true")
+			require.Error(s.t, refused.ended())
+
+			s.followIn(refused.stderr.String(), "tenure group delete")
+			require.NoError(s.t, s.fleet.runJob("true").ended())
+		},
 		"top without a terminal": func(s *situation) {
 			s.put("checkpoint/0", `{"sequence_number":1}`)
 			require.Contains(s.t, s.follow("top orders/billing", "tenure partition list"), `"sequence_number": 1`)
@@ -311,6 +321,15 @@ func recordCases() map[string]func(*situation) {
 			s.put("member/b", `{"owner_id":"b","lacks":["1"]}`)
 			s.followIn(advised, "tenure partition remove")
 			s.cured(showGroup, "partition 1")
+		},
+		"finished partition of a stream": func(s *situation) {
+			s.put("control/kind", `{"kind":"stream"}`)
+			s.put("checkpoint/0", `{"sequence_number":1,"finished":true}`)
+			s.put("control/finished/0", `{}`)
+			s.put("control/partitions", `{"partitions":["0"]}`)
+
+			s.follow(showGroup, "tenure checkpoint reset", "POSITION", "earliest")
+			s.cured(showGroup, "finished")
 		},
 		"database without a record": func(s *situation) {
 			summary := ledger.Summary{Record: "r", Missing: time.Now()}.Encode()
