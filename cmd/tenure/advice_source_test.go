@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,9 +15,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
-
-// unconverted lists the files whose advice is still being converted.
-func unconverted() []string { return []string{"arguments.go", "root.go"} }
 
 // unknown stands for a part of a string that is not constant.
 const unknown = "\x00"
@@ -38,7 +34,7 @@ func callsInSource(t *testing.T) (all []call) {
 	packages := make(map[string][]*ast.File)
 	require.NoError(t, filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
 		isSource := strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go")
-		if err != nil || !isSource || slices.Contains(unconverted(), path) {
+		if err != nil || !isSource {
 			return err
 		}
 

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -119,12 +120,12 @@ func (s signature) check(command *cobra.Command, args []string) error {
 
 	what := fmt.Sprintf("%s takes %s, but got %s", command.CommandPath(), cmp.Or(s.String(), "no arguments"),
 		screen.Count(len(args), "argument", "arguments"))
-	next := "See: " + command.CommandPath() + " --help"
+	misuse := &problem.Error{Kind: problem.Usage, What: what, Do: seeHelp(command)}
 	if len(args) == 0 && s[0].name == "GROUP" {
-		next = "To list the groups: tenure group list. " + next
+		misuse.More = []advice.Advice{inspect.ListGroups()}
 	}
 
-	return problem.Misuse(what, next)
+	return misuse
 }
 
 // completeLimit is how long completion waits for etcd.

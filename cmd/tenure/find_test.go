@@ -31,7 +31,7 @@ func TestCommands_ReportUnknownNames(t *testing.T) {
 		"member drain orders/billing pud-2":                {`there is no member "pud-2"`, "Did you mean pod-2"},
 		"member undrain orders/billing pod-2":              {"Did you mean uncordon?"},
 		"partition move orders/billing 1":                  {"Did you mean pin or release?"},
-		"partition remov orders/billing 1":                 {"  See: tenure partition --help"},
+		"partition remov orders/billing 1":                 {"  See:\n    tenure partition --help"},
 		"member cordon orders/billing pod-4":               {"pod-4"},
 		"member uncordon orders/billing pod-4":             {"pod-4"},
 		"member drain orders/billing pod-2 --for 1ms":      {"--for must be at least 1s, not 1ms"},

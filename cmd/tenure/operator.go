@@ -120,8 +120,8 @@ type obstacle struct {
 // goal returns nil if a partition is in the requested state.
 type goal func(*inspect.View, inspect.Partition) *obstacle
 
-// await waits until the given partitions have reached the goal, and prints its progress to standard error. It fails after the timeout,
-// or as soon as an obstacle is final. With --timeout 0, it returns immediately.
+// await waits until the given partitions have reached the goal, and prints its progress to standard error. It fails
+// after the timeout, or as soon as an obstacle is final. With --timeout 0, it returns immediately.
 func (s *operation) await(ids []string, check goal) error {
 	if s.flags.timeout == 0 {
 		return nil

@@ -109,7 +109,7 @@ func (a *app) rootCommand() *cobra.Command {
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	root.SetFlagErrorFunc(func(command *cobra.Command, err error) error {
-		return problem.Misuse(err.Error(), "See: "+command.CommandPath()+" --help")
+		return problem.MisuseWith(err.Error(), seeHelp(command))
 	})
 
 	a.globalFlags = root.PersistentFlags()
@@ -200,15 +200,16 @@ func noCommand(command *cobra.Command, args []string) error {
 		return nil
 	}
 
-	path := command.CommandPath()
-	do := "See: " + path + " --help"
+	do := seeHelp(command)
 	if meant := suggestions(command, args[0]); len(meant) > 0 {
-		do = "Did you mean " + strings.Join(meant, " or ") + "?"
+		do = advice.Text("Did you mean " + strings.Join(meant, " or ") + "?")
 	}
 
-	_, name, _ := strings.Cut(path+" "+args[0], " ")
-	return problem.Misuse(fmt.Sprintf("there is no command %q", name), do)
+	_, name, _ := strings.Cut(command.CommandPath()+" "+args[0], " ")
+	return problem.MisuseWith(fmt.Sprintf("there is no command %q", name), do)
 }
+
+func seeHelp(command *cobra.Command) advice.Advice { return advice.Help("See:", command.CommandPath()) }
 
 // suggestions returns the subcommands that the user may have meant: those that list word in SuggestFor, or else those
 // with a similar name. Similar names can mean different things, so they never include destructive commands.
@@ -310,7 +311,7 @@ func (a *app) prepare(command *cobra.Command) error {
 
 		if dryRun, _ := command.Flags().GetBool("dry-run"); dryRun && !devetcd.Exists(a.etcd.DevDir) {
 			return problem.Misuse("there is no --dev etcd in "+a.etcd.DevDir+", and --dry-run does not create one",
-				"Check --dev-dir. To create an empty one: tenure group list --dev")
+				"Check --dev-dir. Any command without --dry-run creates an empty one.")
 		}
 
 		return nil
