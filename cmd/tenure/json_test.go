@@ -39,8 +39,8 @@ func TestJSON_FieldsAreDocumented(t *testing.T) {
 
 	page.Require(t, headings)
 
-	// The page has no other section, except the one that package consume checks.
-	require.ElementsMatch(t, slices.AppendSeq([]string{"", "Event"}, maps.Values(headings)),
+	// The page has no other section, except those that the packages consume and transfer check.
+	require.ElementsMatch(t, slices.AppendSeq([]string{"", "Event", "Line"}, maps.Values(headings)),
 		slices.Collect(maps.Keys(page)))
 }
 

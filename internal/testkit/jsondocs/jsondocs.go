@@ -2,6 +2,7 @@
 package jsondocs
 
 import (
+	"cmp"
 	"os"
 	"reflect"
 	"regexp"
@@ -82,7 +83,7 @@ func describe(of reflect.Type, headings map[reflect.Type]string) string {
 	case of.Kind() == reflect.Slice:
 		return "list of " + describe(of.Elem(), headings)
 	case of.Kind() == reflect.Struct:
-		return headings[of]
+		return cmp.Or(headings[of], "object")
 	}
 
 	return map[string]string{

@@ -1,0 +1,15 @@
+package transfer
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/tenure-go/tenure/internal/testkit/jsondocs"
+)
+
+func TestLines_FieldsAreDocumented(t *testing.T) {
+	t.Parallel()
+
+	page := jsondocs.Read(t, "../../../../docs/json.md")
+	page.Require(t, map[reflect.Type]string{reflect.TypeFor[line](): "Line"})
+}
