@@ -285,7 +285,7 @@ func (r *relay) saveCheckpoints(save func(tenure.Position) error) {
 		r.mu.Unlock()
 		result, reason := outcomeOf(save(*next))
 		if result != durable {
-			r.log.Warn("worker's checkpoint not stored", zap.Stringer("position", next),
+			r.log.Warn("worker's checkpoint not stored", positionField(*next),
 				zap.String("outcome", string(result)), zap.String("reason", reason))
 		}
 

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
@@ -219,7 +220,7 @@ func (w *worker) activity() driver.Activity {
 func (w *worker) awaitStart() {
 	select {
 	case <-w.process.Started():
-		w.log.Debug("worker started", zap.Stringer("position", w.from), zap.Int("pid", w.process.Pid()))
+		w.log.Debug("worker started", positionField(w.from), zap.Int("pid", w.process.Pid()))
 	case <-w.process.Done():
 	}
 }
@@ -349,7 +350,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 	case ctx.Err() != nil:
 		w.log.Warn("worker stopped", zap.NamedError("status", exitErr), zap.Error(context.Cause(ctx)))
 		if last != nil {
-			w.log.Warn("worker's last checkpoint discarded, the partition is lost", zap.Stringer("position", last))
+			w.log.Warn("worker's last checkpoint discarded, the partition is lost", positionField(*last))
 		}
 
 		return context.Cause(ctx)
@@ -426,4 +427,10 @@ func (w *worker) close() {
 	w.responses.close()
 	w.running.Wait()
 	w.checkpoints.close()
+}
+
+// positionField returns a log field in the syntax of --to, so that an operator can set a checkpoint that was not
+// stored.
+func positionField(at tenure.Position) zap.Field {
+	return zap.String("position", inspect.FormatPosition(at))
 }
