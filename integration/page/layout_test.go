@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A job shows how many parts are done, running, waiting and failed. No part is called unowned.
+// A job shows how many parts are done, running, waiting and failed. While it runs, no part is called
+// unowned.
 func TestPage_ShowsJobProgress(t *testing.T) {
 	f, b, _, _ := start(t, 1)
 	job := newFakeGroup(t, f.client, "local/invoices/may")

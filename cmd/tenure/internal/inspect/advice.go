@@ -95,6 +95,11 @@ func (c Condition) remedy(t target, now time.Time) []advice.Advice {
 		all = append(all, ShowError(t.group, t.ids[0]))
 	}
 
+	// A worker or a plain handler does not report which event fails.
+	if c.Event == nil && c.State == Failing && t.detailed {
+		all = append(all, advice.Help("If an event can never be handled, see:", "tenure event skip"))
+	}
+
 	// A skip would not end a hung call.
 	if c.Event != nil && !c.Hung {
 		all = append(all, advice.Run("If the event can never be handled, skip it:", "tenure event skip",

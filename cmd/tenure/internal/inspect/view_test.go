@@ -331,9 +331,9 @@ func TestView_JobProgress(t *testing.T) {
 
 	s.Members, s.Ownerships = nil, nil
 	v := New(s)
-	require.Equal(t, "1 of 4 parts done, 2 waiting, 1 FAILED, not running", v.Summary.Status())
-	require.Equal(t, []string{"done", "FAILED", "waiting", "waiting"}, states())
-	require.Equal(t, "partitions 2 3 are waiting: the job has no members", v.Findings(v, time.Now())[1].What)
+	require.Equal(t, "1 of 4 parts done, 2 unowned, 1 FAILED, not running", v.Summary.Status())
+	require.Equal(t, []string{"done", "FAILED", "unowned", "unowned"}, states())
+	require.Equal(t, "partitions 2 3 are unowned: the job has no members", v.Findings(v, time.Now())[1].What)
 
 	s.Controls.Finished = map[string]groups.Control{"0": {}, "1": {}, "2": {}, "3": {}}
 	v = New(s)

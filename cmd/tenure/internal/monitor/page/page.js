@@ -331,7 +331,7 @@ const showSummary = () => {
   if (g.job) {
     values.splice(0, values.length, ["Parts done", `${count(parts.done)} of ${count(g.partitions)}`],
       ["Running", `${count(parts.running)}${g.failing ? `, ${count(g.failing)} failing` : ""}`, g.failing > 0],
-      ["Waiting", count(parts.waiting)], ["Failed", count(failed), failed > 0]);
+      [g.unowned ? "Unowned" : "Waiting", count(parts.waiting), g.unowned > 0], ["Failed", count(failed), failed > 0]);
   }
   $("#progress").hidden = !g.job;
   for (const bar of $("#progress").children) bar.style.flexGrow = parts[bar.className];
