@@ -1,6 +1,8 @@
 package main
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -31,7 +33,7 @@ func (a *app) checkpointListCommand() *cobra.Command {
 }
 
 // rejectEmpty rejects empty arguments, and flags that are set to an empty value. They probably come from an unset
-// variable, and must not mean the default.
+// variable, and must not mean the default. It also rejects the placeholder in our advice, which is a valid offset.
 func rejectEmpty(command *cobra.Command, args []string) error {
 	var p problems
 	for i, arg := range args {
@@ -40,6 +42,9 @@ func rejectEmpty(command *cobra.Command, args []string) error {
 
 	command.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		p.wantf(!flag.Changed || flag.Value.String() != "", "--%s must not be empty", flag.Name)
+
+		isPlaceholder := strings.HasSuffix(":"+flag.Value.String(), ":OFFSET")
+		p.wantf(!isPlaceholder, "--%s has the placeholder OFFSET; replace it with the event's offset", flag.Name)
 	})
 
 	return p.err()

@@ -111,6 +111,27 @@ func TestRewrite_ConsumerNeedsNoOffset(t *testing.T) {
 	}
 }
 
+func TestCheckpointImport_HandwrittenLineKeepsOffset(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(ordersCheckpoints+"0", checkpointWithOffset)
+	line := "checkpoint import shop/orders " + fileWith(t, `{"group":"shop/orders","partition":"0","sequence_number":7}`)
+
+	s.operate(line).require(t, exitUsage, "would lose their offsets")
+	s.succeed(line + " --no-offset")
+}
+
+func TestRewrite_KeepsOffsetForSDKClients(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	s.put(ordersCheckpoints+"0", checkpointWithOffset)
+	s.put("/tenure/v1/local/shop/orders/member/a", `{"owner_id":"a","consumer":true}`)
+	s.put("/tenure/v1/local/shop/orders/processor/1", `{"host":"web-3"}`)
+
+	s.operate("event skip shop/orders 0 42").require(t, exitUsage, "would lose their offsets")
+}
+
 func TestRewrite_KeepsOffsetIfAnyMemberMayNeedIt(t *testing.T) {
 	t.Parallel()
 	s := see(t)

@@ -36,7 +36,7 @@ position in --to:
 
 A worker that resumes at its offset would start over without one. So if a checkpoint has an offset,
 sequence:N alone needs --source or --no-offset, unless Go consumers or "tenure consume" are running.
-docs/positions.md describes each kind of stream.
+offset:TEXT alone removes the sequence number. docs/positions.md describes each kind of stream.
 
 A number or an offset refers to the generation of the stream that the checkpoint has. If the stream
 has another one by now, as after a move to a mirrored topic, the consumer pauses the partition. The
@@ -236,7 +236,7 @@ func (f *resetFlags) supplyOffset(next tenure.Checkpoint) advice.Advice {
 
 	// An event hub's group gets here only if its --source has not found the offset.
 	return advice.Run(noOffsetHint+"If Tenure reads the files, add --source files:DIR. Otherwise give the event's "+
-		"offset, alone as --to offset:OFFSET, or with its number:", "tenure checkpoint reset",
+		"offset in place of OFFSET:", "tenure checkpoint reset",
 		next.Group.String(), next.PartitionID).With(arguments...)
 }
 

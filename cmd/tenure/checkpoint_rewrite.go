@@ -70,8 +70,7 @@ type rewrite struct {
 	targets []target
 	ops     []clientv3.Op // are applied with the first change
 
-	// supplyOffset returns the advice for a new checkpoint that lacks its offset. If the targets cannot drop one by
-	// accident, set noOffset instead.
+	// supplyOffset returns the advice for a new checkpoint that lacks its offset.
 	supplyOffset func(next tenure.Checkpoint) advice.Advice
 }
 
@@ -81,6 +80,9 @@ type target struct {
 
 	// unresolved means that a dry run could not read the position, or its offset, from the stream.
 	unresolved bool
+
+	// isCopy means that a program has stored this checkpoint, so it has all that the program needs.
+	isCopy bool
 }
 
 // targetsOf returns the targets that write checkpoints, see [groups.Snapshot.RecordsAfter].
@@ -144,7 +146,7 @@ func (r rewrite) changeTo(next target) change {
 
 	// Even if the records are equal, an owner may be further on, and would later store its own position.
 	isKnown := !isOwned && !next.unresolved && !inspect.IsCorrupt(r.since, id)
-	mayDropOffset := r.noOffset || next.unresolved
+	mayDropOffset := r.noOffset || next.unresolved || next.isCopy
 
 	switch {
 	case isOwned && !isMember:
@@ -164,10 +166,12 @@ func (r rewrite) changeTo(next target) change {
 	return c
 }
 
-// sameRecords reports whether records differ only in who wrote the checkpoint, and when.
+// sameRecords reports whether records differ only in who wrote the checkpoint and when, and in the group's kind.
 func sameRecords(a, b groups.PartitionRecords) bool {
 	a.Checkpoint.OwnerID = b.Checkpoint.OwnerID
 	a.Checkpoint.LastModifiedTime = b.Checkpoint.LastModifiedTime
+	a.Kind = b.Kind
+
 	return reflect.DeepEqual(a, b)
 }
 
@@ -201,7 +205,7 @@ func explainRewrite(err error, onlyClients bool) error {
 	case isOwned:
 		ids := lists.Map(owned.Ownerships, func(o tenure.Ownership) string { return o.PartitionID })
 		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Run(
-			"Event Hubs SDK clients must be stopped. Take the partitions from members with --force, or pause them first:",
+			"Take them from their owners with --force, or pause them first (an Event Hubs SDK client must be stopped):",
 			"tenure partition pause", slices.Insert(ids, 0, owned.Ownerships[0].Group.String())...)}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
@@ -258,7 +262,7 @@ func (s *groupScope) applyPlan(r rewrite, p plan) error {
 
 	next := lists.Map(changes, func(c change) groups.PartitionRecords { return c.next.PartitionRecords })
 	err := s.store.RewriteRecords(bounded, r.since, next, &groups.RewriteOptions{
-		TakeAway: r.force, Ops: r.ops, Overtaken: s.noteOvertaken,
+		TakeAway: r.force, Ops: r.ops, Overtaken: s.printOvertaken(r.since),
 		Progress: func(n int) {
 			if n < len(changes) {
 				s.notef("%d of %d checkpoints changed", n, len(changes))
@@ -320,13 +324,18 @@ func (s *groupScope) noteCorrupt(since *groups.Snapshot, ids []string) error {
 	return err
 }
 
-// noteOvertaken prints a checkpoint that an owner has stored after the snapshot, and so is not on standard output.
-func (s *groupScope) noteOvertaken(replaced tenure.Checkpoint) {
-	s.notef("the owner of partition %s had just stored a later checkpoint; to restore that, import this line instead:",
-		replaced.PartitionID)
+// printOvertaken returns a function that corrects the line of a partition whose owner has stored another checkpoint
+// after the snapshot.
+func (s *groupScope) printOvertaken(since *groups.Snapshot) func(tenure.Checkpoint) {
+	return func(replaced tenure.Checkpoint) {
+		records := since.RecordsOf(replaced.PartitionID)
+		records.Checkpoint = replaced
 
-	// As with all messages, there is nowhere to report an error.
-	_ = transfer.WriteLines(s.stderr, []groups.PartitionRecords{{Checkpoint: replaced}})
+		// It is too late to fail, because the change is made.
+		if err := transfer.WriteCorrection(s.stdout, records); err != nil {
+			s.notef("%v; partition %s was at %s", err, replaced.PartitionID, inspect.FormatPosition(replaced.Position))
+		}
+	}
 }
 
 // adviseImport prints how to undo a command that has printed its records.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
@@ -305,7 +306,8 @@ nothing.
 
 A line replaces the whole checkpoint, and for a part of a job its result and attempts. Only owner_id
 and last_modified_time differ afterwards, because they describe the import. A line with
-"absent":true deletes the checkpoint. Partitions without a line keep theirs, and are listed.
+"absent":true deletes the checkpoint. Partitions without a line keep theirs, and are listed. A
+handwritten line that would drop an offset needs --source or --no-offset.
 
 If the file is an export of the same group, exactly-once handlers can still detect a restore of
 their Postgres database. Any other import acts like a reset. See docs/exactly-once.md.
@@ -329,8 +331,7 @@ type importFlags struct {
 }
 
 func (a *app) checkpointImportCommand() *cobra.Command {
-	// A line states the whole record, so one without an offset is no accident.
-	f := importFlags{rewriteFlags: rewriteFlags{noOffset: true}}
+	var f importFlags
 	command := &cobra.Command{
 		Use: "import", Short: "Set checkpoints from a file or from Blob storage",
 		Long: importHelp,
@@ -345,6 +346,7 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 	}
 
 	f.define(command.Flags())
+	f.defineNoOffset(command.Flags())
 	f.source.Define(command.Flags(), "", "the stream to read missing offsets from")
 	command.Flags().BoolVar(&f.anyGroup, "any-group", false, "accept a file that was exported from another group")
 	return a.takes(command, groupArgument(), pathArgument("FILE"), partitionArgument().repeated().optional())
@@ -438,6 +440,9 @@ func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) 
 		c.Group = s.group
 		targets[i].Checkpoint = c
 
+		// Only a handwritten line can lack its offset by accident.
+		targets[i].isCopy = areBlobs || !c.LastModifiedTime.IsZero()
+
 		// A blob has no generation. If we import it again, the one that --source has added the first time must stay.
 		if stored := snapshot.Checkpoints[c.PartitionID]; areBlobs && inspect.SamePosition(c, stored) {
 			c.Position = stored.Position
@@ -465,7 +470,17 @@ func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) 
 		return err
 	}
 
-	return s.rewrite(rewrite{rewriteFlags: f.rewriteFlags, since: s.mirror.Snapshot(), targets: targets})
+	r := rewrite{rewriteFlags: f.rewriteFlags, since: s.mirror.Snapshot(), targets: targets}
+	r.supplyOffset = func(tenure.Checkpoint) advice.Advice {
+		return advice.Text(noOffsetHint + "Otherwise add the offsets to the lines, or look them up with --source.")
+	}
+
+	// Without its kind, a group that was deleted would accept the wrong members until its own have returned.
+	if kind := targets[0].Kind; kind != "" {
+		r.ops = []clientv3.Op{s.store.RestoreKind(s.group, kind)}
+	}
+
+	return s.rewrite(r)
 }
 
 // readFile reads the records of a file, which must have some.

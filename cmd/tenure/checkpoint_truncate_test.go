@@ -29,6 +29,9 @@ func TestCheckpointTruncate_KeepsSurvivingProgress(t *testing.T) {
 	stored := fmt.Sprintf(`{"sequence_number":41,"offset":"e7","stream":"g","ahead":%q,"ledger":"record=shop"}`,
 		ahead(seqset.Range{From: 45, To: 60}))
 
+	// The group has a consumer, which needs no offsets.
+	s.put("/tenure/v1/local/shop/orders/member/a", `{"owner_id":"a","consumer":true}`)
+
 	// change runs commands on the stored checkpoint. It returns the result, and the last number that ledgers keep.
 	change := func(commands ...string) (c exported, keeps int64) {
 		t.Helper()

@@ -84,6 +84,7 @@ func fullRecords(group tenure.Group, id string) groups.PartitionRecords {
 				Arrivals: new(int64(600)),
 			},
 		},
+		Kind:     groups.Job,
 		Finished: &groups.Control{Reason: "it has used all attempts", Failed: true, Error: "no database\n\x1b[2J"},
 		Attempts: &groups.Attempts{
 			Count: 3, Crashes: 1, Error: "no database", Permanent: true, RetryAt: now, Parked: true, Running: "nonce",
@@ -178,6 +179,12 @@ func (s *seen) putRandomGroup(random *rand.Rand, name string, isJob bool) {
 		}
 	}
 
+	kind := groups.Stream
+	if isJob {
+		kind = groups.Job
+	}
+
+	s.put(keys.Control(group, "kind"), `{"kind":"`+string(kind)+`"}`)
 	s.put(keys.Control(group, groups.PartitionList), string(record.Encode(map[string][]string{"partitions": ids})))
 	for some := range slices.Chunk(ops, 100) {
 		_, err := s.client.Txn(s.t.Context()).Then(some...).Commit()
@@ -192,7 +199,7 @@ func TestUndo_RestoresRandomGroups(t *testing.T) {
 
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // It only picks test data.
+	random := rand.New(rand.NewPCG(seed, 0))
 
 	// These are other records to import: from another group, or under the name of the group itself.
 	s.putRandomGroup(random, "local/undo/other", true)
@@ -203,10 +210,10 @@ func TestUndo_RestoresRandomGroups(t *testing.T) {
 		"checkpoint reset GROUP --all --to sequence:5000 --no-offset --generation new --reapply",
 		"checkpoint reset GROUP --all --to offset:x",
 		"checkpoint delete GROUP --all",
-		"checkpoint truncate GROUP 0 --after 19",
+		"checkpoint truncate GROUP 0 --after 19 --no-offset",
 		"checkpoint import GROUP OWN",
 		"checkpoint import GROUP FOREIGN --any-group",
-		"event skip GROUP 0 42",
+		"event skip GROUP 0 42 --no-offset",
 		"partition retry GROUP 0",
 		"group delete GROUP",
 	} {
@@ -281,22 +288,29 @@ func TestUndo_NothingChangesIfOutputFails(t *testing.T) {
 	}
 }
 
-func TestUndo_ReportsCheckpointStoredAfterSnapshot(t *testing.T) {
+func TestUndo_RestoresCheckpointStoredAfterSnapshot(t *testing.T) {
 	t.Parallel()
 
 	for _, line := range []string{
-		"checkpoint reset orders/billing 1 --to earliest --force", "checkpoint delete orders/billing 1 --force",
+		"checkpoint reset orders/billing 1 --to earliest --force",
+		"checkpoint delete orders/billing 1 --force",
+		"partition retry orders/billing 1 --timeout 0",
 	} {
 		s := see(t)
+		s.put(billingKeys+"checkpoint/1", `{"sequence_number":7,"retries":"9,due=2100-01-01T00:00:00Z"}`)
 
 		// While the command prints checkpoint 7, the owner stores 8.
-		r := s.commandTo(writerFunc(func(p []byte) (int, error) {
-			require.Contains(t, string(p), `"sequence_number":7`)
-			s.put("/tenure/v1/local/orders/billing/checkpoint/1", `{"sequence_number":8}`)
-			return len(p), nil
-		}), line)
+		var printed strings.Builder
+		s.commandTo(writerFunc(func(p []byte) (int, error) {
+			if printed.Len() == 0 {
+				s.put(billingKeys+"checkpoint/1", `{"sequence_number":8}`)
+			}
 
-		r.require(t, exitOK, "\n"+`{"group":"local/orders/billing","partition":"1","sequence_number":8}`+"\n")
+			return printed.Write(p)
+		}), line).require(t, exitOK)
+
+		s.succeed("checkpoint import orders/billing " + fileWith(t, printed.String()))
+		require.Contains(t, s.stored(billingKeys+"checkpoint/1"), `"sequence_number":8,`, line)
 	}
 }
 
@@ -361,27 +375,30 @@ func TestEventForget_NeedsAllAndPrintsRecords(t *testing.T) {
 	require.JSONEq(t, "[]", s.succeed("event list shop/orders -o json").stdout)
 }
 
-// Each of these comes from a variable that is not set. None may be taken for a default.
+// Each of these comes from a variable that is not set, or from advice that was pasted as it is. None may be taken for a
+// default.
 func TestCommands_RejectEmptyValues(t *testing.T) {
 	t.Parallel()
 
 	for line, words := range map[string]string{
-		"checkpoint reset a/b 0 --to offset:":                 "invalid --to",
-		"checkpoint reset a/b 0 --to sequence:":               "invalid --to",
-		"checkpoint reset a/b 0 --to sequence:4,offset:":      "invalid --to",
-		"checkpoint reset a/b 0 --to sequence:,offset:4":      "invalid --to",
-		"checkpoint reset a/b 0 --to 0001-01-01T00:00:00Z":    "invalid --to",
-		"checkpoint reset a/b 0 --to earliest --generation $": "--generation must not be empty",
-		"checkpoint reset a/b 0 --to earliest --source $":     "--source must not be empty",
-		"checkpoint reset a/b $ --to earliest":                "argument 2 must not be empty",
-		"checkpoint delete a/b $":                             "argument 2 must not be empty",
-		"checkpoint truncate a/b $ --after 1":                 "argument 2 must not be empty",
-		"checkpoint export a/b $":                             "argument 2 must not be empty",
-		"checkpoint import a/b $":                             "argument 2 must not be empty",
-		"checkpoint import a/b file $":                        "argument 3 must not be empty",
-		"checkpoint import a/b " + fileWith(t, "\n"):          "it is empty",
-		"event skip a/b 0 4 --offset $":                       "--offset must not be empty",
-		"event forget a/b 0 $":                                "argument 3 must not be empty",
+		"checkpoint reset a/b 0 --to offset:":                  "invalid --to",
+		"checkpoint reset a/b 0 --to sequence:":                "invalid --to",
+		"checkpoint reset a/b 0 --to sequence:4,offset:":       "invalid --to",
+		"checkpoint reset a/b 0 --to sequence:,offset:4":       "invalid --to",
+		"checkpoint reset a/b 0 --to 0001-01-01T00:00:00Z":     "invalid --to",
+		"checkpoint reset a/b 0 --to earliest --generation $":  "--generation must not be empty",
+		"checkpoint reset a/b 0 --to earliest --source $":      "--source must not be empty",
+		"checkpoint reset a/b $ --to earliest":                 "argument 2 must not be empty",
+		"checkpoint delete a/b $":                              "argument 2 must not be empty",
+		"checkpoint truncate a/b $ --after 1":                  "argument 2 must not be empty",
+		"checkpoint export a/b $":                              "argument 2 must not be empty",
+		"checkpoint import a/b $":                              "argument 2 must not be empty",
+		"checkpoint import a/b file $":                         "argument 3 must not be empty",
+		"checkpoint import a/b " + fileWith(t, "\n"):           "it is empty",
+		"event skip a/b 0 4 --offset $":                        "--offset must not be empty",
+		"event skip a/b 0 4 --offset OFFSET":                   "placeholder",
+		"checkpoint reset a/b 0 --to sequence:4,offset:OFFSET": "placeholder",
+		"event forget a/b 0 $":                                 "argument 3 must not be empty",
 	} {
 		args := strings.Split(strings.ReplaceAll(line, "$", ""), " ")
 		command(t, nil, args...).require(t, exitUsage, words)

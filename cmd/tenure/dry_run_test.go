@@ -30,7 +30,7 @@ func TestCommands_DryRunHasNoEffect(t *testing.T) {
 	arguments := map[string][]string{
 		"checkpoint reset":    {"orders/billing", "0", "3", "--force", "--to", "earliest"},
 		"checkpoint delete":   {"orders/billing", "0", "3", "--force"},
-		"checkpoint import":   {"orders/billing", file, "--force"},
+		"checkpoint import":   {"orders/billing", file, "--force", "--no-offset"},
 		"checkpoint export":   {"orders/stopped", container.URL + "/account/checkpoints?sig=s", "--names", "lowercase"},
 		"checkpoint truncate": {"orders/stopped", "0", "--after", "3", "--no-offset"},
 		"group delete":        {"orders/stopped"},

@@ -128,8 +128,8 @@ reserved for an absent member (--grace). An event hub's group must be named in f
 shows what would be deleted.
 
 The command first prints the checkpoints, with the results and attempts of job parts, to standard
-output. "tenure checkpoint import" restores those. It does not restore the other records, such as
-skipped events, pauses and pins, which the command lists on standard error.`
+output. "tenure checkpoint import" restores those, and the group's kind. It does not restore the
+other records, such as skipped events, pauses and pins, which the command lists on standard error.`
 
 func (a *app) groupDeleteCommand() *cobra.Command {
 	var dryRun bool
@@ -220,7 +220,7 @@ func (s *groupScope) noteUnrestorable(snapshot *groups.Snapshot, foreign []strin
 		return fmt.Errorf("read the group's keys: %w", err)
 	}
 
-	safe := slices.Clone(foreign)
+	safe := slices.Concat(foreign, []string{s.store.KindKey(s.group)})
 	for _, id := range exportable(snapshot, inspect.PartitionNames(snapshot)) {
 		safe = append(safe, s.store.KeysOfRecords(s.group, id)...)
 	}

@@ -161,7 +161,9 @@ func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried [
 	}
 
 	// An owner keeps the delays in memory too, and reads them again only with its next claim.
-	err = s.store.RewriteCheckpoints(s.bounded, since, checkpoints, &groups.RewriteOptions{TakeAway: true})
+	options := &groups.RewriteOptions{TakeAway: true, Overtaken: s.printOvertaken(since)}
+	err = s.store.RewriteCheckpoints(s.bounded, since, checkpoints, options)
+
 	return retried, explainRewrite(err, true)
 }
 

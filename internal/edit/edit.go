@@ -213,7 +213,8 @@ func hasConsumer(since *groups.Snapshot, partition string) bool {
 		}
 	}
 
-	return len(since.Members) > 0
+	// SDK clients may share the group, and get the partition next.
+	return len(since.Members) > 0 && len(since.Processors) == 0
 }
 
 // handledAhead decodes a checkpoint's list. That cannot fail, because the record was validated.

@@ -62,8 +62,16 @@ func decodeKind(value []byte) (Kind, error) {
 	return decoded.Kind, err
 }
 
-// kindKey returns the key of the group's kind.
-func (p *Presence) kindKey() string { return p.store.Keys.Control(p.group, controlKind) }
+// RestoreKind returns the operation that gives a group its kind, unless it has one.
+func (s *Store) RestoreKind(group tenure.Group, kind Kind) clientv3.Op {
+	key := s.KindKey(group)
+	return clientv3.OpTxn([]clientv3.Cmp{txn.Unchanged(key, 0)}, []clientv3.Op{clientv3.OpPut(key, encodeKind(kind))}, nil)
+}
+
+// KindKey returns the key of a group's kind.
+func (s *Store) KindKey(group tenure.Group) string { return s.Keys.Control(group, controlKind) }
+
+func (p *Presence) kindKey() string { return p.store.KindKey(p.group) }
 
 // assumeKind returns the condition for putting the member's record before the group's kind has been read. It holds for
 // all members but the first, which therefore need no further request.

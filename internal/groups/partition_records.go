@@ -13,11 +13,14 @@ type PartitionRecords struct {
 	// Finished and Attempts are the records of a part of a job, or nil. See [Controls].
 	Finished *Control
 	Attempts *Attempts
+
+	// Kind is the group's, or empty. A rewrite ignores it, but see [Store.RestoreKind].
+	Kind Kind
 }
 
 // RecordsOf returns a partition's records. It treats a corrupt record as missing.
 func (s *Snapshot) RecordsOf(partition string) PartitionRecords {
-	r := PartitionRecords{Checkpoint: s.Checkpoints[partition]}
+	r := PartitionRecords{Checkpoint: s.Checkpoints[partition], Kind: s.Controls.Kind}
 	r.Checkpoint.Group = s.Group
 	r.Checkpoint.PartitionID = partition
 
@@ -46,7 +49,7 @@ func (s *Snapshot) RecordsAfter(c tenure.Checkpoint) PartitionRecords {
 		c.State.Arrivals = s.Checkpoints[c.PartitionID].State.Arrivals
 	}
 
-	r := PartitionRecords{Checkpoint: c}
+	r := PartitionRecords{Checkpoint: c, Kind: s.Controls.Kind}
 
 	// The planner does not read checkpoints. A control tells it which partitions are finished.
 	if c.State.Finished {

@@ -96,10 +96,11 @@ func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot)
 func (m *Mirror) Recall(ctx context.Context, s *Store) {
 	// The mirror's snapshots are shared, and must not be modified.
 	m.mu.Lock()
-	var all []*Snapshot
+	all := make([]*Snapshot, 0, len(m.all))
 	for _, r := range m.all {
 		all = append(all, new(*r.snapshot()))
 	}
+
 	m.mu.Unlock()
 
 	s.Recall(ctx, QuietAfter, all...)

@@ -164,6 +164,7 @@ func (f *Files) Complete(ctx context.Context, c tenure.Checkpoint) (tenure.Check
 	if err != nil {
 		return c, err
 	}
+
 	defer file.close()
 
 	c.Position = c.Position.WithOffset(file.at.position().Offset())

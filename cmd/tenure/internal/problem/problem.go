@@ -76,8 +76,9 @@ func (e *Error) advice(connection []string) string {
 // Describe returns the text of err, in which the advised commands have the flags that select an etcd.
 func Describe(err error, connection []string) string {
 	// An error that wraps a problem has already copied the problem's text, so we can only replace it there.
-	var pairs []string
-	for _, e := range problemsIn(err) {
+	all := problemsIn(err)
+	pairs := make([]string, 0, 2*len(all))
+	for _, e := range all {
 		pairs = append(pairs, e.Error(), strings.TrimSuffix(e.Error(), e.advice(nil))+e.advice(connection))
 	}
 

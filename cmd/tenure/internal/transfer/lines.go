@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -18,28 +19,42 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// line is a line of a file.
+// line is a line of a file. The order of the embedded types is that of the fields.
 type line struct {
-	Group     string `json:"group"`
-	Partition string `json:"partition"`
-	Absent    bool   `json:"absent,omitzero"` // the partition has no checkpoint
-
+	subject
 	checkpointFields
 
 	// The records of a part of a job. Result is omitted if it only repeats Finished.
 	Result   *groups.Control  `json:"result,omitzero"`
 	Attempts *groups.Attempts `json:"attempts,omitzero"`
+
+	Kind groups.Kind `json:"kind,omitzero"`
+
+	// Supersedes means that the line takes the place of the partition's earlier line. Any other repetition is an error:
+	// if the outputs of two commands were in one file, we could not know which of them to undo.
+	Supersedes bool `json:"supersedes,omitzero"`
+}
+
+// subject is the first fields of a line.
+type subject struct {
+	Group     string `json:"group"`
+	Partition string `json:"partition"`
+	Absent    bool   `json:"absent,omitzero"` // the partition has no checkpoint
 }
 
 // checkpointFields are the fields of a line that describe a checkpoint.
 type checkpointFields struct {
+	position
+	state
+}
+
+// position is the fields that every writer of a checkpoint knows.
+type position struct {
 	SequenceNumber   *int64    `json:"sequence_number,omitzero"`
 	Offset           *string   `json:"offset,omitzero"`
 	OwnerID          string    `json:"owner_id,omitzero"`
 	LastModifiedTime time.Time `json:"last_modified_time,omitzero"`
 	Generation       string    `json:"generation,omitzero"`
-
-	state
 }
 
 // state is [tenure.CheckpointState] with the names of its fields in a line. The conversions between the two stop
@@ -57,23 +72,28 @@ type state struct {
 }
 
 // WriteLines writes one line for the records of each partition.
-func WriteLines(w io.Writer, all []groups.PartitionRecords) error {
+func WriteLines(w io.Writer, all []groups.PartitionRecords) error { return writeLines(w, all, false) }
+
+// WriteCorrection writes a line that supersedes the partition's earlier line in the same file.
+func WriteCorrection(w io.Writer, records groups.PartitionRecords) error {
+	return writeLines(w, []groups.PartitionRecords{records}, true)
+}
+
+func writeLines(w io.Writer, all []groups.PartitionRecords, supersedes bool) error {
 	out := bufio.NewWriter(w)
 	encoder := jsontext.NewEncoder(screen.Escaping(out))
 
 	for _, r := range all {
 		c := r.Checkpoint
-		l := line{
-			Group: c.Group.String(), Partition: c.PartitionID, Absent: !record.HasPosition(c),
-			Result: r.Finished, Attempts: r.Attempts,
-			checkpointFields: checkpointFields{
-				SequenceNumber:   record.NullableNumber(c.Position),
-				Offset:           record.NullableOffset(c),
-				OwnerID:          c.OwnerID,
-				LastModifiedTime: c.LastModifiedTime,
-				Generation:       c.Position.Generation(),
-				state:            state(c.State),
-			},
+		l := line{Result: r.Finished, Attempts: r.Attempts, Kind: r.Kind, Supersedes: supersedes}
+		l.subject = subject{Group: c.Group.String(), Partition: c.PartitionID, Absent: !record.HasPosition(c)}
+		l.state = state(c.State)
+		l.position = position{
+			SequenceNumber:   record.NullableNumber(c.Position),
+			Offset:           record.NullableOffset(c),
+			OwnerID:          c.OwnerID,
+			LastModifiedTime: c.LastModifiedTime,
+			Generation:       c.Position.Generation(),
 		}
 
 		if l.Finished && reflect.DeepEqual(l.Result, &groups.Control{}) {
@@ -114,12 +134,16 @@ func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 			continue
 		}
 
-		records, err := parse(lines.Bytes())
+		records, supersedes, err := parse(lines.Bytes())
 		c := records.Checkpoint
 		switch {
 		case err != nil:
 		case len(all) > 0 && c.Group != all[0].Checkpoint.Group:
 			err = fmt.Errorf("it belongs to %s, not to %s", c.Group, all[0].Checkpoint.Group)
+		case supersedes:
+			all = slices.DeleteFunc(all, func(r groups.PartitionRecords) bool {
+				return r.Checkpoint.PartitionID == c.PartitionID
+			})
 		case lineOf[c.PartitionID] > 0:
 			err = fmt.Errorf("partition %q is already in line %d", c.PartitionID, lineOf[c.PartitionID])
 		}
@@ -145,7 +169,7 @@ func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 }
 
 // parse parses a line.
-func parse(text []byte) (groups.PartitionRecords, error) {
+func parse(text []byte) (_ groups.PartitionRecords, supersedes bool, _ error) {
 	// Tools in languages with 64-bit integers may write large numbers without quotes.
 	eitherForm := json.UnmarshalFunc(func(value []byte, n *int64) error {
 		var ok bool
@@ -159,28 +183,31 @@ func parse(text []byte) (groups.PartitionRecords, error) {
 
 	var l line
 	if err := json.Unmarshal(text, &l, json.RejectUnknownMembers(true), json.WithUnmarshalers(eitherForm)); err != nil {
-		return groups.PartitionRecords{}, fmt.Errorf("not a checkpoint: %w", err)
+		return groups.PartitionRecords{}, false, fmt.Errorf("not a checkpoint: %w", err)
 	}
 
 	group, err := tenure.ParseGroup(l.Group)
 	switch {
 	case err != nil:
-		return groups.PartitionRecords{}, fmt.Errorf("not a checkpoint: %w", err)
+		return groups.PartitionRecords{}, false, fmt.Errorf("not a checkpoint: %w", err)
 	case l.Partition == "":
-		return groups.PartitionRecords{}, errors.New("partition is missing")
+		return groups.PartitionRecords{}, false, errors.New("partition is missing")
+	case !slices.Contains([]groups.Kind{"", groups.Stream, groups.Job}, l.Kind):
+		return groups.PartitionRecords{}, false, fmt.Errorf("kind must be stream or job, not %.32q", l.Kind)
 	}
 
 	c := l.checkpoint(group)
 	switch {
 	case l.Absent && l.checkpointFields != checkpointFields{}:
-		return groups.PartitionRecords{}, errors.New("it is absent, but has fields of a checkpoint")
+		return groups.PartitionRecords{}, false, errors.New("it is absent, but has fields of a checkpoint")
 	case !l.Absent && !record.HasPosition(c):
-		return groups.PartitionRecords{}, errors.New("it has neither sequence_number nor offset")
+		return groups.PartitionRecords{}, false, errors.New("it has neither sequence_number nor offset")
 	case l.Finished && l.Result == nil:
 		l.Result = &groups.Control{}
 	}
 
-	return groups.PartitionRecords{Checkpoint: c, Finished: l.Result, Attempts: l.Attempts}, nil
+	records := groups.PartitionRecords{Checkpoint: c, Finished: l.Result, Attempts: l.Attempts, Kind: l.Kind}
+	return records, l.Supersedes, nil
 }
 
 func (l *line) checkpoint(group tenure.Group) tenure.Checkpoint {
