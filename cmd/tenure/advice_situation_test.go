@@ -129,7 +129,7 @@ func (s *situation) joinStuck(owner string) {
 }
 
 // consume runs a consumer of the group, whose partitions have the events 0 to 2. Their value is the partition's ID.
-func (s *situation) consume(owner string, handle func(context.Context, consumer.Event[string]) error) {
+func (s *situation) consume(handle func(context.Context, consumer.Event[string]) error) {
 	s.t.Helper()
 
 	fetch := func(_ context.Context, partition string, after tenure.Position) (page consumer.Page[string], _ error) {
@@ -143,7 +143,7 @@ func (s *situation) consume(owner string, handle func(context.Context, consumer.
 	source := consumer.Source{Group: tenure.NewGroup("orders", "billing"), Partitions: balancer.Fixed(s.fleet.ids...)}
 	c, err := consumer.New(s.records.client, consumer.Poll(source, 50*time.Millisecond, fetch), consumer.Each(handle),
 		&consumer.Options{Options: balancer.Options{
-			Logger: zap.NewNop(), OwnerID: owner, CheckpointInterval: 20 * time.Millisecond, DrainTimeout: s.drainTimeout,
+			Logger: zap.NewNop(), OwnerID: "a", CheckpointInterval: 20 * time.Millisecond, DrainTimeout: s.drainTimeout,
 		}})
 	require.NoError(s.t, err)
 

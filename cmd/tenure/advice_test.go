@@ -235,6 +235,14 @@ func controlCases() map[string]func(*situation) {
 			s.follow("partition release orders/billing 0", "tenure partition release")
 			s.await(showGroup, "\na       2 ")
 		},
+		"release of a pinned partition": func(s *situation) {
+			s.join("a")
+			s.join("b")
+			s.fleet.operate("partition pin orders/billing 0 --to a").require(s.t, exitOK)
+
+			s.follow("partition release orders/billing 0", "tenure partition unpin")
+			s.cured(showGroup, "pinned")
+		},
 		"pin to a cordoned member": func(s *situation) {
 			s.put("control/partitions", `{"partitions":["0"]}`)
 			s.put("member/a", `{"owner_id":"a"}`)
@@ -388,7 +396,7 @@ func fleetCases() map[string]func(*situation) {
 		},
 		"wrong delay": func(s *situation) {
 			handle, fix := failAt(tenure.RetryAfter(time.Hour, errBroken))
-			s.consume("a", handle)
+			s.consume(handle)
 			s.awaitRecord("checkpoint/0", "retries")
 			fix()
 
@@ -397,14 +405,14 @@ func fleetCases() map[string]func(*situation) {
 		},
 		"poison event": func(s *situation) {
 			handle, _ := failAt(errBroken)
-			s.consume("a", handle)
+			s.consume(handle)
 
 			s.follow(showGroup, "tenure event skip")
 			s.cured(showGroup, "failing")
 		},
 		"partition paused by its owner": func(s *situation) {
 			s.put("control/pause/0", `{"reason":"the stream has gone back","failed":true}`)
-			s.consume("a", succeed)
+			s.consume(succeed)
 
 			s.follow(showGroup, "tenure partition resume")
 			s.await(showGroup, "2 owned")
@@ -413,7 +421,7 @@ func fleetCases() map[string]func(*situation) {
 			// The first call hangs. It is slow after half the drain timeout.
 			var hasHung atomic.Bool
 			s.drainTimeout = time.Second
-			s.consume("a", func(ctx context.Context, _ consumer.Event[string]) error {
+			s.consume(func(ctx context.Context, _ consumer.Event[string]) error {
 				if hasHung.CompareAndSwap(false, true) {
 					<-ctx.Done()
 				}

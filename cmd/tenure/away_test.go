@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -83,6 +84,23 @@ func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMemberDrain_BlamesEtcdForTimeoutDuringOutage(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	f.run("--owner-id", "a", "--", "sh", "-c", beater)
+	f.awaitBeats(nil)
+
+	// The drain waits for another member, and loses its connection meanwhile.
+	etcd := faultproxy.New(t, strings.TrimPrefix(f.endpoints, "http://"))
+	f.endpoints = etcd.Addr()
+	drain := f.startOperator("member drain orders/billing a --timeout 5s")
+	drain.logged("draining: 1 left", 1)
+	etcd.Silence()
+
+	drain.requireStatus(int(problem.Etcd))
+	require.Contains(t, drain.stderr.String(), "the drain was requested, but etcd does not report its result")
 }
 
 // Commands that start while etcd is down log why they are waiting, are not ready, and continue when it is back.

@@ -128,7 +128,7 @@ func (s *groupScope) follow(work func(*groupScope) error) (err error) {
 		return fmt.Errorf("read the group: %w", err)
 	}
 
-	defer s.mirror.Close()
+	defer func() { s.mirror.Close() }() // refresh replaces it
 
 	s.mirror.Recall(s.bounded, s.store)
 
@@ -140,6 +140,19 @@ func (s *groupScope) follow(work func(*groupScope) error) (err error) {
 	defer background.Start(s.ctx, s.pulse.Follow)()
 
 	return work(s)
+}
+
+// refresh replaces the mirror by one that includes all that the command has written.
+func (s *groupScope) refresh() error {
+	fresh, err := s.store.Watch(s.bounded, s.group, &groups.WatchOptions{Checkpoints: true})
+	if err != nil {
+		return fmt.Errorf("read the group: %w", err)
+	}
+
+	s.mirror.Close()
+	s.mirror = fresh
+
+	return nil
 }
 
 // isShortFor reports whether text is a group's name without its namespace.

@@ -99,20 +99,23 @@ func (s *operation) drain(members []string) error {
 	}
 
 	// An unowned partition has no record of its last owner. So if the drain began earlier, any partition that is not
-	// reserved for another member may have been theirs.
+	// reserved for another member may have been theirs. And in a job, any part that waits may need them.
 	isRepeated := slices.ContainsFunc(members, func(m string) bool { return before.Controls.Has(m, groups.Drain) })
+	mayNeedThem := isRepeated || before.IsJob()
+
 	wasTheirs := make(map[string]bool)
 	for _, p := range inspect.Partitions(before) {
-		wasTheirs[p.ID] = isTheirs(p) || (isRepeated && p.ReservedFor == "")
+		wasTheirs[p.ID] = isTheirs(p) || (mayNeedThem && p.ReservedFor == "")
 	}
 
 	undo := advice.Run("Start a member that can take the partitions, or undo the drain:", "tenure member uncordon",
 		slices.Concat([]string{s.group.String()}, members)...)
 
 	err := s.await(inspect.PartitionNames(before), func(v *inspect.View, p inspect.Partition) *obstacle {
-		if isTheirs(p) || (wasTheirs[p.ID] && lacksOwner(v, p)) {
-			// A plan from before the drain may have given them another partition.
-			wasTheirs[p.ID] = true
+		// A plan from before the drain may have given them another partition.
+		wasTheirs[p.ID] = wasTheirs[p.ID] || isTheirs(p)
+
+		if slices.Contains(members, p.OwnerID) || (wasTheirs[p.ID] && lacksOwner(v, p)) {
 			return whyNotMoved(v, p, undo)
 		}
 

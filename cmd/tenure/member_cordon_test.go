@@ -69,3 +69,25 @@ func TestMemberDrain_WaitsOnlyForPartitionsOfMember(t *testing.T) {
 	// An absent member owns nothing either, but partition 3 is reserved for it.
 	s.operate("member drain orders/billing pod-3 --timeout 1ms").require(t, exitFailure, "still draining: 3;")
 }
+
+func TestMemberDrain_OfOnlyMemberOfJobFails(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// The member is between two parts, so it owns none.
+	const job = "/tenure/v1/local/invoices/may/"
+	s.put(job+"control/kind", `{"kind":"job"}`)
+	s.put(job+"control/partitions", `{"partitions":["eu"]}`)
+	s.put(job+"member/a", `{"owner_id":"a","capacity":1}`)
+
+	s.operate("member drain invoices/may a --timeout 1ms").require(t, exitFailure, "a is drained")
+}
+
+func TestMemberDrain_IgnoresPausedPartitionOfAbsentMember(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Partition 3 is reserved for pod-3.
+	s.put(billingKeys+"control/pause/3", `{}`)
+	s.operate("member drain orders/billing pod-3").require(t, exitOK)
+}

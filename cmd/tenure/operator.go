@@ -127,6 +127,11 @@ func (s *operation) await(ids []string, check goal) error {
 		return nil
 	}
 
+	// A state from before the request could look like the goal: until a drain shows, the member still accepts parts.
+	if err := s.refresh(); err != nil {
+		return err
+	}
+
 	timeout := time.After(s.flags.timeout)
 	var printed string
 	for {
@@ -150,7 +155,7 @@ func (s *operation) await(ids []string, check goal) error {
 			return context.Cause(s.ctx)
 		case <-timeout:
 			// If etcd is failing, the mirror is stale, and we would blame the members for that.
-			if err := s.pulse.Err(); err != nil {
+			if err := s.checkEtcd(); err != nil {
 				return err
 			}
 
@@ -162,6 +167,21 @@ func (s *operation) await(ids []string, check goal) error {
 			}
 		}
 	}
+}
+
+// checkEtcd returns an error unless etcd responds to a linearizable read.
+func (s *operation) checkEtcd() error {
+	ctx, cancel := context.WithTimeout(s.ctx, s.etcd.DialTimeout)
+	defer cancel()
+
+	if _, err := s.store.Txn.Record(ctx, s.store.KindKey(s.group)); err != nil {
+		return &problem.Error{
+			Kind: problem.Etcd, What: "the " + s.flags.request + " was requested, but etcd does not report its result",
+			Err: err, Do: inspect.EtcdStatus(),
+		}
+	}
+
+	return nil
 }
 
 // obstacles returns the given partitions that have not reached the goal, and the obstacle to report, which names its

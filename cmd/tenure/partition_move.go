@@ -195,9 +195,16 @@ func (s *operation) pause(before *groups.Snapshot, partitions []string) error {
 		return pause.Failed || (s.flags.all && isLasting)
 	}
 
-	if err := s.store.Pause(s.bounded, before, s.control(),
-		slices.DeleteFunc(slices.Clone(partitions), keepsPause)...); err != nil {
-		return fmt.Errorf("set the pause: %w", err)
+	// The pauses may take several transactions. If the running partitions came first, the planner would start others in
+	// their place.
+	isRunning := func(id string) bool { return before.Ownerships[id].OwnerID != "" }
+	pausing := slices.DeleteFunc(slices.Clone(partitions), keepsPause)
+	idle := slices.DeleteFunc(slices.Clone(pausing), isRunning)
+
+	for _, some := range [][]string{idle, lists.Filter(pausing, isRunning)} {
+		if err := s.store.Pause(s.bounded, before, s.control(), some...); err != nil {
+			return fmt.Errorf("set the pause: %w", err)
+		}
 	}
 
 	err := s.await(partitions, func(v *inspect.View, p inspect.Partition) *obstacle {
@@ -255,7 +262,14 @@ func (s *operation) resume(before *groups.Snapshot, partitions []string) error {
 		return fmt.Errorf("lift the pause: %w", err)
 	}
 
-	err := s.sayEach("partition", partitions, lifted(before, "is no longer paused", "was not paused", groups.Pause))
+	// With --all, the operator may not know of each pause, and of why somebody has set it.
+	err := s.sayEach("partition", partitions, func(id string) string {
+		if pause, wasPaused := before.Controls.Paused[id]; wasPaused {
+			return "is no longer " + pause.PausedBy()
+		}
+
+		return "was not paused"
+	})
 	if err != nil || len(kept) == 0 {
 		return err
 	}
@@ -314,6 +328,14 @@ func (s *operation) release(partitions []string) error {
 		was := before.Ownerships[p.ID]
 		isClaimedAgain := s.flags.force && v.Snapshot.Ownerships[p.ID].ETag != was.ETag
 		hasStayed := p.OwnerID != "" && p.OwnerID == was.OwnerID && !isClaimedAgain
+
+		// A pin outranks the exclusion.
+		if pin := v.Snapshot.Controls.Pinned[p.ID]; hasStayed && !s.flags.force && pin.OwnerID == p.OwnerID {
+			return &obstacle{
+				what: "is pinned to " + p.OwnerID, isFinal: pin.ExpiresAt.IsZero(),
+				do: advice.Run("To let it move:", "tenure partition unpin", s.group.String(), p.ID),
+			}
+		}
 
 		if hasStayed || lacksOwner(v, p) {
 			return whyNotMoved(v, p, s.seeMembers())

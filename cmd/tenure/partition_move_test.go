@@ -158,3 +158,20 @@ func TestPartitionPauseAndResume_KeepPauseOfOwner(t *testing.T) {
 	s.operate("partition resume orders/billing 11").require(t, exitOK)
 	require.Empty(t, s.stored(billingKeys+"control/pause/11"))
 }
+
+func TestPartitionPause_AllPausesRunningPartitionsLast(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Partition 0 has an owner, and partition 11 has none.
+	s.operate("partition pause orders/billing --all --timeout 0").require(t, exitOK)
+
+	pausedAt := func(id string) int64 {
+		response, err := s.client.Get(t.Context(), billingKeys+"control/pause/"+id)
+		require.NoError(t, err)
+
+		return response.Kvs[0].ModRevision
+	}
+
+	require.Less(t, pausedAt("11"), pausedAt("0"))
+}
