@@ -93,6 +93,8 @@ func TestLose_EndsRestartDelayButKeepsBackoff(t *testing.T) {
 }
 
 func TestBackoff_EndsWhenOperatorIntervenes(t *testing.T) {
+	t.Parallel()
+
 	for name, intervene := range map[string]func(*testing.T, *fleet){
 		"reset": func(_ *testing.T, f *fleet) { f.takeAway() },
 		"retry": func(t *testing.T, f *fleet) {
