@@ -47,10 +47,12 @@ linters:
             - "**/etcdstore/etcdenv/*.go"
             - "**/balancer/*.go"
             - "**/balancer/balancertest/*.go"
-            - "**/balancer/job/*.go"
-            - "**/balancer/consumer/*.go"
-            - "**/balancer/consumer/internal/*/*.go"
+            - "**/consumer/consumertest/*.go"
+            - "**/consumer/job/*.go"
+            - "**/consumer/*.go"
+            - "**/consumer/internal/*/*.go"
             - "**/balancer/internal/*/*.go"
+            - "**/internal/driver/stall/*.go"
             - "**/internal/groups/*.go"
             - "**/lease/*.go"
             - "**/internal/record/*.go"
@@ -63,6 +65,7 @@ linters:
             - github.com/prometheus/client_golang/prometheus
             - github.com/tenure-go/tenure$
             - github.com/tenure-go/tenure/balancer
+            - github.com/tenure-go/tenure/consumer
             - github.com/tenure-go/tenure/etcdstore
             - github.com/tenure-go/tenure/internal
             - github.com/tenure-go/tenure/lease
@@ -83,7 +86,7 @@ linters:
         eventhubs:
           list-mode: strict
           files:
-            - "**/balancer/eventhubs/*.go"
+            - "**/consumer/eventhubs/*.go"
             - "**/etcdstore/sdkadapter/*.go"
             - "**/internal/hubclient/*.go"
             - "**/internal/hubclient/amqpcompat/*.go"
@@ -96,6 +99,7 @@ linters:
             - github.com/gorilla/websocket
             - github.com/tenure-go/tenure$
             - github.com/tenure-go/tenure/balancer
+            - github.com/tenure-go/tenure/consumer
             - github.com/tenure-go/tenure/etcdstore
             - github.com/tenure-go/tenure/internal
             - go.etcd.io/etcd/client/v3
@@ -103,26 +107,24 @@ linters:
             - golang.org/x/sync
         exactlyonce:
           list-mode: strict
-          files: ["**/balancer/exactlyonce/*.go", "!$test"]
+          files: ["**/consumer/exactlyonce/*.go", "!$test"]
           allow:
             - $gostd
             - github.com/jackc/pgx/v5
             - github.com/tenure-go/tenure$
-            - github.com/tenure-go/tenure/balancer/consumer
-            - github.com/tenure-go/tenure/balancer/internal
-            - github.com/tenure-go/tenure/balancer/job
+            - github.com/tenure-go/tenure/consumer
             - github.com/tenure-go/tenure/internal
             - go.uber.org/zap
             - golang.org/x/sync
         plan:
           list-mode: strict
-          files: ["**/internal/plan/*.go", "!$test"]
+          files: ["**/balancer/internal/plan/*.go", "!$test"]
           allow:
             - $gostd
         tests:
-          files: ["!$test", "!**/integration/**/*.go", "!**/internal/testkit/**/*.go"]
+          files: ["!$test", "!**/integration/**/*.go"]
           deny:
-            - pkg: github.com/tenure-go/tenure/internal/testkit
+            - pkg: github.com/tenure-go/tenure/integration/testkit
               desc: The tests' tools stay apart from the product's code.
     dogsled:
       max-blank-identifiers: 3 # a key has four parts, and a test looks at one result
@@ -167,29 +169,29 @@ linters:
   exclusions:
     rules:
       # Rules that do not help in tests.
-      - path: (_test\.go|^integration/|^internal/testkit/)
+      - path: (_test\.go|^integration/)
         linters:
           - gochecknoglobals # tables and fixed samples
           - musttag # vectors are read by their field names
           - noctx # listeners and processes end with the test that started them
           - prealloc
           - wrapcheck # a failing test prints the error as it came
-      - path: (_test\.go|^integration/|^internal/testkit/|/devetcd/)
+      - path: (_test\.go|^integration/|/devetcd/)
         linters: [gosec]
         text: G(204|304|702|703) # starting processes and reading their files is what these do
       - path: ^integration/simulation/
         linters: [tagliatelle] # a scenario's file has the names of the fields that document it
-      - path: ^(integration/|internal/testkit/etcdsim/)
+      - path: ^integration/
         linters: [gosec]
         text: G115 # the numbers are small
-      - path: (_test\.go|^integration/|^internal/testkit/|^examples/)
+      - path: (_test\.go|^integration/|^examples/)
         linters: [wsl_v5] # A test is often one paragraph, and the documentation quotes the examples.
-      - path-except: (_test\.go|^integration/internal/|^internal/testkit/)
+      - path-except: (_test\.go|^integration/internal/|^integration/testkit/)
         linters: [forbidigo]
         text: testkit\.Command # only for tests
       - path: ^examples/
         linters: [wrapcheck] # Examples show only the essentials.
-      - path: ^balancer/exactlyonce/(pgx|sql)\.go
+      - path: ^consumer/exactlyonce/(pgx|sql)\.go
         linters: [wrapcheck] # Callers get the drivers' errors unchanged.
 
 formatters:

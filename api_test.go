@@ -63,11 +63,11 @@ func TestAPI_EventHubsUsesOnlyPublicConsumer(t *testing.T) {
 	t.Parallel()
 
 	for name, file := range parseProduct(t) {
-		if path.Dir(name) != "balancer/eventhubs" {
+		if path.Dir(name) != "consumer/eventhubs" {
 			continue
 		}
 		for _, spec := range file.Imports {
-			require.NotRegexp(t, `/balancer/.*internal/|/internal/driver`, spec.Path.Value, name)
+			require.NotRegexp(t, `/(balancer|consumer)/.*internal/|/internal/driver`, spec.Path.Value, name)
 		}
 	}
 }
@@ -80,11 +80,11 @@ func parseProduct(t *testing.T) map[string]*ast.File {
 	require.NoError(t, filepath.WalkDir(".", func(name string, entry fs.DirEntry, err error) error {
 		name = filepath.ToSlash(name)
 		top, _, _ := strings.Cut(name, "/")
-		isProduct := slices.Contains([]string{".", "balancer", "cmd", "etcdstore", "internal", "lease"}, top)
+		isProduct := slices.Contains([]string{".", "balancer", "cmd", "consumer", "etcdstore", "internal", "lease"}, top)
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (!isProduct || name == "internal/testkit"):
+		case entry.IsDir() && !isProduct:
 			return filepath.SkipDir
 		case path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go"):
 			return nil

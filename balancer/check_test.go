@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/retry"
-	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
 var errNoDatabase = errors.New("no database at db.internal")

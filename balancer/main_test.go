@@ -3,7 +3,7 @@ package balancer
 import (
 	"testing"
 
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 func TestMain(m *testing.M) { etcdtest.Main(m) }

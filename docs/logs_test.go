@@ -32,8 +32,7 @@ func TestLogFields_HaveDocumentedTypes(t *testing.T) {
 	}
 	used := make(map[string]bool)
 	for name, text := range r.files {
-		if path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "integration/") ||
-			strings.HasPrefix(name, "internal/testkit/") {
+		if path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "integration/") {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)

@@ -28,21 +28,22 @@ func layers() []layer {
 	return []layer{
 		{"The command", []string{"cmd/"}},
 		{"Event Hubs, Postgres, operators, probes and tests", []string{
-			"balancer/eventhubs", "balancer/exactlyonce", "balancer/health", "balancer/balancertest",
+			"consumer/eventhubs", "consumer/exactlyonce", "balancer/health", "balancer/balancertest",
+			"consumer/consumertest",
 			"internal/hubclient", "internal/hubclient/amqpcompat", "internal/edit",
 		}},
 		{"Events and jobs", []string{
-			"balancer/consumer", "balancer/consumer/internal/schedule", "balancer/job", "balancer/internal/admission",
-			"balancer/internal/cursor", "balancer/internal/order",
+			"consumer", "consumer/internal/schedule", "consumer/job", "consumer/internal/admission",
+			"consumer/internal/cursor", "consumer/internal/order",
 		}},
 		{"Members and the planner", []string{
 			"balancer", "balancer/internal/planner", "balancer/internal/runstate", "balancer/internal/failure",
-			"balancer/internal/stall", "internal/driver", "internal/plan",
+			"internal/driver/stall", "internal/driver", "balancer/internal/plan",
 		}},
 		{"Records in etcd, and the client", []string{
 			"etcdstore", "etcdstore/sdkadapter", "etcdstore/etcdenv", "internal/groups", "internal/session",
-			"internal/txn", "internal/record", "internal/seqset", "internal/ledger", "internal/connect",
-			"internal/authfail", "internal/reload", "internal/sdkstore",
+			"internal/txn", "internal/record", "internal/record/seqset", "internal/record/ledger", "internal/connect",
+			"internal/authfail", "internal/sdkstore",
 		}},
 		{"Leases and locks", []string{"lease", "internal/etcdrpc", "internal/identity", "internal/starvation"}},
 		{"Types and helpers", []string{
@@ -107,11 +108,11 @@ func readImports(t *testing.T) graph {
 
 	require.NoError(t, fs.WalkDir(root, ".", func(name string, entry fs.DirEntry, err error) error {
 		top, _, _ := strings.Cut(name, "/")
-		isProduct := slices.Contains([]string{".", "balancer", "cmd", "etcdstore", "internal", "lease"}, top)
+		isProduct := slices.Contains([]string{".", "balancer", "cmd", "consumer", "etcdstore", "internal", "lease"}, top)
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (!isProduct || name == "internal/testkit" || entry.Name() == "testdata"):
+		case entry.IsDir() && (!isProduct || entry.Name() == "testdata"):
 			return fs.SkipDir
 		case path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go"):
 			return nil

@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/network"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
 // together writes a checkpoint for each partition, in as few requests as possible. wait returns the errors by

@@ -278,7 +278,7 @@ func rejectKept(attempts []*attempt) error {
 
 		if err == nil {
 			err = fmt.Errorf("etcdstore: partition %.128q is %w by %.128q in this process: "+
-				"set ClaimOptions.Keep to get the same Claim again, or use package balancer/job to share a list of work",
+				"set ClaimOptions.Keep to get the same Claim again, or use package consumer/job to share a list of work",
 				a.wanted.PartitionID, ErrAlreadyClaimed, a.wanted.OwnerID)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/defaults"
-	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
 // forEachOutage runs a test for each way in which etcd becomes unreachable. The test begins the outage with disconnect.

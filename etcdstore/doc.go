@@ -8,7 +8,7 @@
 //   - [Store] returns a [Claim] for each partition, which reports when it ends. The rest of this page describes it.
 //
 // With both, your program decides which process owns which partition. Package balancer does that for you, and runs a
-// handler for each. To share a list of work that ends, use package balancer/job.
+// handler for each. To share a list of work that ends, use package consumer/job.
 //
 // # Usage
 //

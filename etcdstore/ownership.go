@@ -67,7 +67,7 @@ func (c *Claim) FencingToken() int64 { return c.revision }
 // atomically with the claim, so no previous owner's fenced write can change it afterwards. If the error is
 // [tenure.ErrCorruptRecord], do not start processing, or events may be lost.
 //
-// If package balancer/consumer has handled this group, it may have listed events after the position as handled
+// If package consumer has handled this group, it may have listed events after the position as handled
 // ([tenure.CheckpointState].Ahead). Before you handle them again, checkpoint the start position, which removes the
 // list. Otherwise you could repeat a key's older event and then crash, and the next consumer would skip the newer one.
 func (c *Claim) Start() (tenure.Position, error) {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/child"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/child"
 )
 
 // printedEvent is an event that a consumer printed.

@@ -16,9 +16,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/balancertest"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/consumertest"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -205,7 +205,7 @@ func testStreamContract(t *testing.T, s *hubTest, hub *reservedHub) {
 	for n := range hub.last(t, "1") + 1 {
 		want = append(want, n)
 	}
-	require.NoError(t, balancertest.CheckStream(t.Context(), s.openStream(s.reserved, eventhubs.Options{}), "1", want,
+	require.NoError(t, consumertest.CheckStream(t.Context(), s.openStream(s.reserved, eventhubs.Options{}), "1", want,
 		func(event hubEvent) int64 { return event.SequenceNumber }, nil))
 }
 

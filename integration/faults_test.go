@@ -21,8 +21,8 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
 
 // fault is a kind of fault. Only one fault per subject is active at a time.

@@ -16,8 +16,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 

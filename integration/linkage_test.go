@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // The top level has these folders, each with the code that its name promises.
@@ -20,6 +20,7 @@ func TestLayout_TopLevelDirectories(t *testing.T) {
 		"lease":      "func NewKeeper(",
 		"etcdstore":  "func (s *Store) Claim(",
 		"balancer":   "func (m *Member) Run(",
+		"consumer":   "func Each[",
 		"cmd/tenure": "func main()",
 	} {
 		require.True(t, sourceHas(t, folder, has), "%s has no %s", folder, has)
@@ -55,7 +56,7 @@ func TestLinkage_LibrariesExcludeEtcdServer(t *testing.T) {
 		for _, dep := range deps {
 			for _, tree := range []string{
 				"go.etcd.io/etcd/server", "go.etcd.io/bbolt", "go.etcd.io/raft", "github.com/spf13/cobra", "testing",
-				"github.com/stretchr/testify", module + "/cmd", module + "/integration", module + "/internal/testkit/etcdtest",
+				"github.com/stretchr/testify", module + "/cmd", module + "/integration",
 			} {
 				if strings.HasPrefix(dep+"/", tree+"/") {
 					found = append(found, dep)
@@ -67,7 +68,7 @@ func TestLinkage_LibrariesExcludeEtcdServer(t *testing.T) {
 
 	libraries := []string{
 		module + "/lease", module + "/etcdstore", module + "/etcdstore/sdkadapter", module + "/etcdstore/etcdenv",
-		module + "/balancer", module + "/internal/plan", module + "/balancer/eventhubs", module + "/balancer/health",
+		module + "/balancer", module + "/balancer/internal/plan", module + "/consumer/eventhubs", module + "/balancer/health",
 	}
 	found := deps(libraries...)
 	require.Subset(t, found, append(libraries, "go.etcd.io/etcd/client/v3"))
@@ -78,11 +79,11 @@ func TestLinkage_LibrariesExcludeEtcdServer(t *testing.T) {
 	small := deps(module+"/lease", module+"/etcdstore", module+"/etcdstore/etcdenv")
 	require.NotContains(t, small, module+"/balancer")
 	require.NotContains(t, small, "github.com/prometheus/client_golang/prometheus/promhttp")
-	for _, dep := range deps(module + "/balancer/exactlyonce") { // with packages consumer and job
+	for _, dep := range deps(module + "/consumer/exactlyonce") { // with packages consumer and job
 		require.NotContains(t, dep, "github.com/Azure/", "a program for Postgres links nothing of Azure")
 	}
-	for _, dep := range deps(module + "/internal/plan") {
-		if dep != module+"/internal/plan" {
+	for _, dep := range deps(module + "/balancer/internal/plan") {
+		if dep != module+"/balancer/internal/plan" {
 			require.NotContains(t, dep, ".", "package plan imports only the standard library")
 		}
 	}

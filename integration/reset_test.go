@@ -16,10 +16,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers

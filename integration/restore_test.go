@@ -15,8 +15,8 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // etcd and a member are lost. etcd is restored from a snapshot that is some seconds old, with higher revisions, as its

@@ -24,10 +24,10 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
 // testbed is a three-node etcd, a group, and callers of the store. All run in separate processes, with proxies on the

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // The three etcd nodes are upgraded one at a time, from 3.5 to 3.6 and then to 3.7, as docs/operations.md describes. A

@@ -1,6 +1,6 @@
 package lease
 
-import "github.com/tenure-go/tenure/internal/testkit"
+import "github.com/tenure-go/tenure/integration/testkit"
 
 // OnGoClock returns a copy of options, which may be nil, for a lock that also works in virtual time.
 func OnGoClock(options *LockOptions) *LockOptions {

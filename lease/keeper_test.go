@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 func TestNewKeeper_ReportsAllInvalidOptions(t *testing.T) {

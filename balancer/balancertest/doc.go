@@ -16,6 +16,4 @@
 //
 // The handler receives a regular [balancer.Partition], whose contexts, marks and checkpoints run the same code as on a
 // member. The functions of consumers and jobs need no harness: call them directly.
-//
-// [CheckStream] tests an implementation of a consumer's stream, see docs/streams.md.
 package balancertest

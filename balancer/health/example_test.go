@@ -12,8 +12,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/health"
-	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // A process is alive from the start, and ready only when its members are.

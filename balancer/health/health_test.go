@@ -19,10 +19,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/health"
-	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 func TestMain(m *testing.M) {

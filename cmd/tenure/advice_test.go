@@ -16,9 +16,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/ledger"
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/internal/record/ledger"
 )
 
 // notRunHere returns the commands or texts of the advice that [TestAdvice_CommandsWork] omits, with the reasons.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // The commands show, set and delete checkpoints. They refuse partitions that have an owner.

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // An import restores an export, even in an empty etcd. An invalid file changes nothing.

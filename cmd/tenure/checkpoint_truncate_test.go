@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/ledger"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/ledger"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // exported is a line of "tenure checkpoint export".

@@ -9,8 +9,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/redact"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/internal/testkit/jsondocs"
+	"github.com/tenure-go/tenure/integration/testkit/jsondocs"
 )
 
 func TestJSON_FieldsAreDocumented(t *testing.T) {

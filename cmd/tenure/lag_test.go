@@ -17,8 +17,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // startStuck runs a member of the group redis/orders until stop is called. Each of its two partitions handles one event

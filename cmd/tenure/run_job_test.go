@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // payment is the start of a worker that prints its process id and that of its guard. It then waits until the test

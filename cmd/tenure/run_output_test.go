@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // waitsForOutput is in the log when a worker has waited for the reader of standard output.

@@ -21,9 +21,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/brokengroups"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/brokengroups"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // terminal is a terminal that runs a command.

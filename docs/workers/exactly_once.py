@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Inserts each line of a growing file, $EVENTS/<partition>, into a Postgres table, exactly once.
 
-    create table lines (partition text, number bigint, line text);  -- and the tables of balancer/exactlyonce/schema.sql
+    create table lines (partition text, number bigint, line text);  -- and the tables of consumer/exactlyonce/schema.sql
     DATABASE_URL=… EVENTS=/var/events tenure run --dev --group orders/billing --partition-ids a,b,c -- exactly_once.py
 
 The worker resumes from the position in the database, not from the checkpoint, so it reinserts the missing lines after

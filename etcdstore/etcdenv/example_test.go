@@ -6,7 +6,7 @@ import (
 	"log"
 
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/lease"
 )
 

@@ -19,10 +19,10 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/processtest"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/processtest"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/storetest"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
 // adapted wraps the checkpoint store in the types of the conformance suite.

@@ -20,8 +20,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/exactlyonce"
-	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/consumer/exactlyonce"
+	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 

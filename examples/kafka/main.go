@@ -28,8 +28,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/exactlyonce"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/exactlyonce"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 	"github.com/tenure-go/tenure/examples/kafka/kafkastream"
 )

@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/tenure-go/tenure/balancer/balancertest"
+	"github.com/tenure-go/tenure/consumer/consumertest"
 	"github.com/tenure-go/tenure/examples/kafka/kafkastream"
-	"github.com/tenure-go/tenure/internal/testkit/kafkatest"
+	"github.com/tenure-go/tenure/integration/testkit/kafkatest"
 )
 
 // These plays do not disturb the broker, so they share one.
@@ -84,8 +84,8 @@ func playCheckStream(t *testing.T, broker *kafkatest.Broker) {
 		return value(record), commit, writer.ProduceSync(ctx, record).FirstErr()
 	}
 
-	options := &balancertest.StreamOptions[string]{Begin: begin}
-	require.NoError(t, balancertest.CheckStream(t.Context(), stream, "0", want, value, options))
+	options := &consumertest.StreamOptions[string]{Begin: begin}
+	require.NoError(t, consumertest.CheckStream(t.Context(), stream, "0", want, value, options))
 }
 
 func playJoinAndDeploy(t *testing.T, broker *kafkatest.Broker) {

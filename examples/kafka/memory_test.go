@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/examples/kafka/kafkastream"
-	"github.com/tenure-go/tenure/internal/testkit/kafkatest"
+	"github.com/tenure-go/tenure/integration/testkit/kafkatest"
 )
 
 // BufferBytes does not count what a reader has fetched but not yet returned. This test measures the heap of the whole

@@ -19,9 +19,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/balancer/exactlyonce"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
+	"github.com/tenure-go/tenure/consumer/exactlyonce"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 

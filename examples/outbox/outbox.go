@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/consumer"
 )
 
 // outbox reads the table. It must use the primary, because a standby that lags looks like a restore.

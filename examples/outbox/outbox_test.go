@@ -17,11 +17,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/balancertest"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/pgtest"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/consumertest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
 // asConsumer is the variable that makes the test's binary run the program.
@@ -91,8 +91,8 @@ func TestOutbox_SatisfiesStreamContract(t *testing.T) {
 		want = append(want, strconv.Itoa(n))
 	}
 
-	options := &balancertest.StreamOptions[string]{Begin: beginWith(pool, `select publish(0, $1)`)}
-	require.NoError(t, balancertest.CheckStream(t.Context(), newOutbox(pool), "0", want, identify, options))
+	options := &consumertest.StreamOptions[string]{Begin: beginWith(pool, `select publish(0, $1)`)}
+	require.NoError(t, consumertest.CheckStream(t.Context(), newOutbox(pool), "0", want, identify, options))
 }
 
 func TestSerialIDs_LoseLateCommit(t *testing.T) {
@@ -108,8 +108,8 @@ func TestSerialIDs_LoseLateCommit(t *testing.T) {
 	source := consumer.Source{Group: tenure.NewGroup("obvious", "test"), Partitions: balancer.Fixed("0")}
 	stream := consumer.Poll(source, time.Second, fetch)
 
-	err := balancertest.CheckStream(t.Context(), stream, "0", []string{"a", "b"}, identify,
-		&balancertest.StreamOptions[string]{
+	err := consumertest.CheckStream(t.Context(), stream, "0", []string{"a", "b"}, identify,
+		&consumertest.StreamOptions[string]{
 			Begin:          beginWith(pool, `insert into obvious (body) values ($1)`),
 			CommitDelay:    timeout, // The check ends as soon as the second row is visible.
 			NeverRecreated: true,

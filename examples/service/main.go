@@ -24,8 +24,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/health"
+	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 

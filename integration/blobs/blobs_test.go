@@ -23,8 +23,8 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/azurite"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 func TestMain(m *testing.M) { tenuretest.Main(m) }

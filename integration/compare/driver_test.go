@@ -11,9 +11,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/balancer/exactlyonce"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
+	"github.com/tenure-go/tenure/consumer/exactlyonce"
 )
 
 const batchWait = 5 * time.Millisecond

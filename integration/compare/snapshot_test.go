@@ -10,10 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/exactlyonce"
-	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/exactlyonce"
+	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // benchSnapshots measures exactly once while Postgres has to keep all versions of the record's row, as during a backup.

@@ -4,7 +4,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // concurrency returns the defects in concurrent handling within a partition.
 func concurrency() []Defect {
-	const consumer, schedule = "balancer/consumer", "balancer/consumer/internal/schedule"
+	const consumer, schedule = "consumer", "consumer/internal/schedule"
 	scheduler := func(file, before, after string) []build.Edit {
 		return []build.Edit{edit(schedule, file, before, after)}
 	}
@@ -39,7 +39,7 @@ func concurrency() []Defect {
 		e.stored = true`,
 		), histories},
 		{"A list of handled events counts for any position", []build.Edit{
-			edit("internal/seqset", "seqset.go", `*position != numbers[0]`, `false`),
+			edit("internal/record/seqset", "seqset.go", `*position != numbers[0]`, `false`),
 		}, histories},
 		{"Failing keys may take all calls", scheduler("next.go",
 			`s.retrying < max(1, s.config.Concurrency/2)`, `s.retrying < s.config.Concurrency`,
@@ -96,7 +96,7 @@ func concurrency() []Defect {
 			`		case isInterrupted:`, `		case isInterrupted && false:`,
 		), Finder{consumer, "TestDrain_TimeoutKeepsEarlierWork"}},
 		{"A call starts without reading the trust clock", delivery("call.go",
-			`		if d.owned.Err() != nil {`, `		if runstate.IsCanceled(d.owned) {`,
+			`		if d.owned.Err() != nil {`, `		if driver.IsCanceled(d.owned) {`,
 		), Finder{consumer, "TestEach_StartsNoCallAfterSuspend"}},
 		{"The limit on consecutive skips resets with each owner", delivery("delivery.go",
 			`d.failures.skipsInARow = max(d.start.State.Skips, 0)`, `d.failures.skipsInARow = 0`,

@@ -17,7 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // Every edit matches the code. If you change a quoted line, update its defect too.

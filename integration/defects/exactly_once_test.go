@@ -4,7 +4,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // exactlyOnce returns the defects in package exactlyonce. Finding them requires Postgres.
 func exactlyOnce() []Defect {
-	const recorder = "balancer/exactlyonce"
+	const recorder = "consumer/exactlyonce"
 	in := func(file, before, after string) []build.Edit {
 		return []build.Edit{edit(recorder, file, before, after)}
 	}

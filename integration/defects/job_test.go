@@ -4,7 +4,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // jobs returns the defects of package job, and of the jobs of "tenure run".
 func jobs() []Defect {
-	const job, supervise = "balancer/job", "cmd/tenure/internal/supervise"
+	const job, supervise = "consumer/job", "cmd/tenure/internal/supervise"
 	return []Defect{
 		{"A part is done although its handler has failed", []build.Edit{
 			edit(job, "part.go", `		case err != nil:`, `		case err != nil && !done:`),

@@ -4,7 +4,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // loops returns the defects in handlers that own their loop.
 func loops() []Defect {
-	const consumer = "balancer/consumer"
+	const consumer = "consumer"
 	delivery := func(file, before, after string) []build.Edit {
 		return []build.Edit{edit(consumer, file, before, after)}
 	}
@@ -21,7 +21,7 @@ func loops() []Defect {
 			`	if joined.from > w.from {`, `	if false {`,
 		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
 		{"An acknowledgement counts although the context is canceled", delivery("acks.go",
-			"interrupted.\n	if runstate.IsCanceled(d.owned) {", "interrupted.\n	if runstate.IsCanceled(d.owned) && false {",
+			"interrupted.\n	if driver.IsCanceled(d.owned) {", "interrupted.\n	if driver.IsCanceled(d.owned) && false {",
 		), Finder{consumer, "TestLoop_IgnoresAcknowledgementsAfterCancellation"}},
 	}
 }

@@ -4,7 +4,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // starts returns the defects in how a consumer decides where a reader starts.
 func starts() []Defect {
-	const consumer, recorder = "balancer/consumer", "balancer/exactlyonce"
+	const consumer, recorder = "consumer", "consumer/exactlyonce"
 	in := func(file, before, after string) []build.Edit {
 		return []build.Edit{edit(consumer, file, before, after)}
 	}

@@ -21,8 +21,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	batch "k8s.io/api/batch/v1"
 
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // secureEtcd is an etcd that requires client certificates, like the one in the manifests.

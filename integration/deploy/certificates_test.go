@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	core "k8s.io/api/core/v1"
 
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // certificates are the two ways to create the Secrets of etcd and its clients. Each returns a folder, with a folder for

@@ -27,8 +27,8 @@ import (
 	"sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/defaults"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // schemas is the module with Kubernetes' OpenAPI documents, and schemasRelease the release of Kubernetes.

@@ -28,13 +28,13 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/balancer/exactlyonce"
-	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
+	"github.com/tenure-go/tenure/consumer/exactlyonce"
+	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 	"github.com/tenure-go/tenure/internal/retry"
-	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
 // These environment variables make the test binary a consumer. rowsEnv is the number of rows of each part of the job.

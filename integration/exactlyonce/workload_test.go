@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
+	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 

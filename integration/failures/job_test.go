@@ -10,7 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/consumer/job"
 )
 
 // Three machines handle two parts at a time each, so a job without faults takes ten minutes.

@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/node"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/integration/internal/venv"
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 func TestMain(m *testing.M) { tenuretest.Main(m) }

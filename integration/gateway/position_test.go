@@ -15,8 +15,8 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/groupstest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 )
 
 func TestCheckpoint_ClientStartsAtResetOrImportedPosition(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/tenure-go/tenure/internal/testkit/brokengroups"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/brokengroups"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // The page shows the cause of each problem and the next step, even on a phone. With TENURE_PICTURES=FOLDER, the test

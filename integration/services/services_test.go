@@ -15,9 +15,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/child"
-	"github.com/tenure-go/tenure/internal/testkit/pgtest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/child"
+	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
 func TestMain(m *testing.M) {

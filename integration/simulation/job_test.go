@@ -9,7 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 

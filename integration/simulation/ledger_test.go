@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // This file has a consumer's database, what can happen to it, and a ledger that behaves as package exactlyonce does.

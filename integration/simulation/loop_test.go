@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 

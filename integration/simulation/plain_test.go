@@ -7,7 +7,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	testmember "github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // recorded is the workload of plain handlers, or of callers of the store. They are the same as in the tests with real

@@ -17,9 +17,9 @@ import (
 
 	"github.com/tenure-go/tenure/balancer"
 	testmember "github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/identity"
-	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
 // release is a version of the fleet's programs: what deploys have changed.

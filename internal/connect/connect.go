@@ -18,7 +18,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/reload"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -93,7 +92,7 @@ func (c *Connection) connect(ctx context.Context) error {
 		return err
 	}
 
-	password, err := reload.Files(c.log, c.settings.password)
+	password, err := reloading(c.log, c.settings.password)
 	if err != nil {
 		return err
 	}
@@ -141,7 +140,7 @@ func (c *Connection) loadTLS() (err error) {
 		return nil
 	}
 
-	c.tls, err = reload.Files(c.log, c.settings.tlsConfig)
+	c.tls, err = reloading(c.log, c.settings.tlsConfig)
 	return err
 }
 

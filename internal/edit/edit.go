@@ -17,9 +17,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/ledger"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // ErrNoSequenceNumber means that an edit needs a position with a sequence number, and has none.

@@ -8,7 +8,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 var request = edit.Request{Partition: "0", Operator: "ann", ID: "new"}

@@ -11,9 +11,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // beforeCreatingKind calls do once, just before the process sends the transaction that creates the group's kind.

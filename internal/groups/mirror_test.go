@@ -18,12 +18,12 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/network"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
 // randomWrites writes random valid and invalid values to a group's keys.

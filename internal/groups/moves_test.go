@@ -9,9 +9,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // TestListMoves_ReturnsRetainedHistory claims, steals and releases a partition, and reads its history.

@@ -16,11 +16,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/network"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
 func memberNamed(owner, instance string) MemberRecord {

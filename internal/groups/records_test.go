@@ -9,9 +9,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
-	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // restarts is the number of members that come and go. It is more than [Snapshot].Gone holds.

@@ -7,7 +7,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // lagHubAge is the maximum age of the hub's cached properties in Lag. A recreated hub can go unnoticed for that long.

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 func mustAcquire(t *testing.T) *Lock {

@@ -5,8 +5,8 @@ import (
 	"strconv"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/ledger"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/ledger"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 

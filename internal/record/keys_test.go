@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/testkit/vectors"
+	"github.com/tenure-go/tenure/integration/testkit/vectors"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 

@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/tenure-go/tenure/balancer/internal/plan"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/plan"
 )
 
 // difference returns the assignments that must change for the group to get the wanted one, by owner id. An assignment

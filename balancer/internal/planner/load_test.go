@@ -10,8 +10,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
 // The checkpoints of two partitions do not advance: no events arrive in one, and the handler of the other hangs.

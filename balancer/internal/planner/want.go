@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tenure-go/tenure/balancer/internal/plan"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/plan"
 )
 
 // wanted is the assignment that a group should have. Like package plan, it refers to partitions and members by their

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/tenure-go/tenure/balancer/internal/plan"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/plan"
 )
 
 // scene describes a state. Partitions have one digit each, starting from 0, and members have one letter each.

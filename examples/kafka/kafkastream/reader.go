@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/consumer"
 )
 
 type page = consumer.Page[*kgo.Record]

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/integration/internal/node"
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/child"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/child"
 )
 
 // responseTimeout bounds every wait for the server, including a startup that generates many events.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/child"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/child"
 )
 
 // Process is a member or a caller in a separate process.

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // ErrNone means that the machine has no suitable Python, or that pip cannot install the packages.

@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/connect"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 func TestMain(m *testing.M) {

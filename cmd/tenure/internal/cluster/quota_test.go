@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 func TestFindCompacted_FromAnyGuess(t *testing.T) {

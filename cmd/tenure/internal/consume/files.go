@@ -13,10 +13,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"syscall"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/consumer"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/balancertest"
-	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/consumertest"
 )
 
 // folder is a directory of files, and its stream.
@@ -69,8 +69,8 @@ func TestFiles_FollowsStreamContract(t *testing.T) {
 	f.write("a", strings.Join(want, "\n")+"\nincomplete")
 
 	identify := func(l line) string { return string(l.text) }
-	options := &balancertest.StreamOptions[string]{NeverRecreated: true}
-	require.NoError(t, balancertest.CheckStream(t.Context(), f.stream(), "a", want, identify, options))
+	options := &consumertest.StreamOptions[string]{NeverRecreated: true}
+	require.NoError(t, consumertest.CheckStream(t.Context(), f.stream(), "a", want, identify, options))
 }
 
 // Each line is read once, with its number and offset, however it is written and wherever a new owner resumes.

@@ -15,10 +15,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
 )
 
 // hubTimeout bounds a request to Event Hubs, including its retries. By default the SDK retries for minutes.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/eventhubs"
 )
 
 // Consume implements [Stream].

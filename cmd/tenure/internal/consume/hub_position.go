@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // PositionBefore implements [Stream]. The position may have no offset.

@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // Request describes the stream to open and its reader.

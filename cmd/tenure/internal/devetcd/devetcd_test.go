@@ -29,7 +29,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // The test binary also runs as the server and as a client process.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/tenure-go/tenure/internal/plan"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Load measures how busy a partition or a member is.
@@ -50,7 +50,7 @@ func (v *View) addLoads() {
 	}
 
 	members := float64(len(s.Members))
-	if sum < plan.MinArrivals*max(1, members) || members == 0 {
+	if sum < record.MinArrivals*max(1, members) || members == 0 {
 		return
 	}
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/internal/ledger"
+	"github.com/tenure-go/tenure/internal/record/ledger"
 )
 
 // restoreShown is how long findings keep reporting a change to a consumer's database. The rewind itself may take only

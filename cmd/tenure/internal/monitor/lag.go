@@ -9,7 +9,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // lagOf returns the lag of a partition, or an error if its checkpoint cannot be decoded.

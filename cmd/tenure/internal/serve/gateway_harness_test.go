@@ -30,9 +30,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 func TestMain(m *testing.M) { etcdtest.Main(m) }

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 )
 
 func TestGateway_Claims(t *testing.T) {

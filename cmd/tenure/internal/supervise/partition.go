@@ -7,7 +7,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/consumer/job"
 )
 
 // Partition is an owned partition, or an owned part of a job. It adapts [balancer.Partition] and [job.Call].

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // These programs close descriptor 3 after their last line, and exit when descriptor 4 has reached EOF.

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/tenure-go/tenure/internal/testkit/jsondocs"
+	"github.com/tenure-go/tenure/integration/testkit/jsondocs"
 )
 
 func TestLines_FieldsAreDocumented(t *testing.T) {

@@ -1,0 +1,289 @@
+package eventhubs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hubclient/amqpcompat"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// gapPause is how long to ignore gaps after one that was not caused by expired events. A compacted hub has many.
+const gapPause = time.Minute
+
+type page = consumer.Page[*azeventhubs.ReceivedEventData]
+
+// readerState tracks a reader's first page, which is the only one that may correct the position that Open was given.
+//
+//	opened → startChanged   begin has cleaned the position, or Event Hubs has rejected its offset (handleLinkError)
+//	opened → reading        Read returns events
+//	startChanged → reading  Read returns an empty page with the new position, which the consumer stores
+type readerState int
+
+const (
+	opened readerState = iota
+	startChanged
+	reading
+)
+
+// reader reads one partition. It opens its link lazily.
+type reader struct {
+	stream    *Stream
+	partition *consumer.Partition
+	state     readerState
+
+	// The hub that the positions belong to, see checkHub.
+	generation   string
+	hubCheckedAt time.Time // reconnections up to this time are known not to have changed the hub
+
+	// The position. After the start, resumeAfter changes both fields together.
+	start azeventhubs.StartPosition // of the next link
+	last  tenure.Position           // where reading resumes; zero if unknown
+
+	link        *link                            // nil until the next receive opens one
+	pending     []*azeventhubs.ReceivedEventData // received but not yet returned, because they follow a gap
+	compactedAt time.Time                        // when a gap was last found that expiry did not cause
+}
+
+// Read implements [consumer.Reader].
+func (r *reader) Read(ctx context.Context, limit int) (page, error) {
+	for len(r.pending) == 0 && r.state != startChanged {
+		if err := r.receive(ctx, limit); err != nil {
+			r.stream.linkFailedAt.Store(new(time.Now()))
+
+			if err := r.handleLinkError(ctx, err); err != nil {
+				return page{}, err
+			}
+		}
+	}
+
+	reportsStart := r.state == startChanged
+	r.state = reading
+	if reportsStart {
+		return page{End: r.last}, nil
+	}
+
+	next := r.nextPage(ctx)
+	next.Requested = r.link.requested + len(r.pending)
+
+	return next, nil
+}
+
+// receive waits for events, and makes them the pending ones.
+func (r *reader) receive(ctx context.Context, limit int) (err error) {
+	if r.link == nil {
+		if r.link, err = r.openLink(); err != nil {
+			return err
+		}
+	}
+
+	events, err := r.link.receive(ctx, limit)
+	if err != nil {
+		return err
+	}
+
+	// The check follows the receive, because the SDK may have reconnected during it.
+	if err := r.checkHub(ctx); err != nil {
+		return err
+	}
+
+	r.stream.hasRead.Store(true)
+	r.pending = events
+	return nil
+}
+
+// handleLinkError classifies the error of a link and adds a remedy. If the reader can continue with a new link, it
+// closes the old one and returns nil.
+func (r *reader) handleLinkError(ctx context.Context, err error) error {
+	what := fmt.Sprintf("partition %s of %s", r.partition.ID, r.stream.Group())
+
+	switch {
+	case ctx.Err() != nil, errors.Is(err, errRecreated):
+		return err
+	case errors.Is(err, hubclient.ErrRenewed):
+		r.partition.Logger().Info("connection string replaced, reopening the link")
+	case isForeignOffset(err) && r.state != reading:
+		// The checkpoint was written before geo-replication was enabled, and Event Hubs no longer knows its offset.
+		// Starting over repeats events, but misses none.
+		r.partition.Logger().Warn("offset unknown because of geo-replication, starting at the earliest event",
+			zap.Error(err))
+		r.resumeAfter(record.BeforeFirst().WithGeneration(r.generation))
+		r.state = startChanged
+	case isForeignOffset(err):
+		// Only the first page of an ownership can go back. So the partition fails, and the reader of its next run takes
+		// the case above.
+		return tenure.Permanent(fmt.Errorf("the offset of %s is no longer valid: %w", what, err))
+	case isLinkStolen(err):
+		return tenure.Permanent(fmt.Errorf("%w's link: %s; other programs need their own consumer groups: %w",
+			consumer.ErrTakenOver, what, err))
+	case isNotFound(err):
+		return tenure.Permanent(r.notFound(ctx, err))
+	case isStartRejected(err):
+		return tenure.Permanent(r.startRejected(ctx, what, err))
+	case remedy(err) != "":
+		return fmt.Errorf("read %s: %s: %w", what, remedy(err), err)
+	default:
+		return fmt.Errorf("read %s: %w", what, err)
+	}
+
+	// The link has already failed, so an error from closing it adds nothing.
+	_ = r.Close()
+	return nil
+}
+
+// startRejected returns the error for a position that the partition does not have. what names the partition.
+func (r *reader) startRejected(ctx context.Context, what string, err error) error {
+	// If the hub is recreated while we read it, the new one rejects our position. That needs no operator: the next run
+	// sees the new generation, and starts at its first event. The query updates the client's Generation. If it fails,
+	// the next run finds out.
+	_, _ = r.stream.client.HubProperties(ctx, time.Now())
+	if r.stream.client.Generation() != r.generation {
+		return errRecreated
+	}
+
+	remedy := "the partition does not have the position in Options.StartPositions"
+	if !r.last.IsZero() {
+		remedy = fmt.Sprintf("the checkpoint may be past the partition's end, or belong to another event hub; to start at "+
+			"the first event: tenure checkpoint reset '%s' '%s' --to earliest --force", r.stream.Group(), r.partition.ID)
+	}
+
+	return fmt.Errorf("%w: %s cannot start %s: %w; %s", ErrStartRefused, what, describe(r.start), err, remedy)
+}
+
+// notFound determines whether the hub or the consumer group is missing. A link fails with the same condition for both.
+func (r *reader) notFound(ctx context.Context, err error) error {
+	properties, hubErr := r.stream.client.HubProperties(ctx, time.Now())
+	if hubErr != nil {
+		return fmt.Errorf("%w: %w", hubErr, err)
+	}
+
+	err = fmt.Errorf("%w: create %s in event hub %s, or use an existing one: %w",
+		ErrNoConsumerGroup, r.stream.Group().Name, properties.Name, err)
+
+	// If the stream has never read an event, the name is probably wrong, and retrying cannot help. Otherwise the
+	// consumer group was deleted while we were running, and the partitions wait until it is recreated.
+	if !r.stream.hasRead.Load() {
+		r.partition.FailConsumer(err)
+	}
+
+	return err
+}
+
+// nextPage returns the pending events up to the next gap, because a page can only report expired events before it.
+func (r *reader) nextPage(ctx context.Context) page {
+	p := page{
+		Expired: r.expiredBefore(ctx, r.pending[0].SequenceNumber),
+		Events:  make([]Event, 0, len(r.pending)),
+	}
+
+	// A compacted hub may have a gap after every event. If each ended a page, each event would cost a query.
+	splitsAtGaps := time.Since(r.compactedAt) > gapPause
+	for i, received := range r.pending {
+		followsGap := i > 0 && received.SequenceNumber > r.pending[i-1].SequenceNumber+1
+		if splitsAtGaps && followsGap {
+			break
+		}
+
+		p.Events = append(p.Events, r.eventOf(received))
+	}
+
+	// An empty slice would still keep its array, and so an idle reader would keep the events in memory.
+	r.pending = r.pending[len(p.Events):]
+	if len(r.pending) == 0 {
+		r.pending = nil
+	}
+
+	r.resumeAfter(p.Events[len(p.Events)-1].Position)
+	return p
+}
+
+// expiredBefore returns how many events in the gap before the sequence number next have expired.
+func (r *reader) expiredBefore(ctx context.Context, next int64) int64 {
+	last := r.last.SequenceNumber()
+	hasGap := r.last.HasSequenceNumber() && next > last+1
+	if !hasGap || time.Since(r.compactedAt) < gapPause {
+		return 0
+	}
+
+	properties, err := r.stream.client.GetPartitionProperties(ctx, r.partition.ID, nil)
+	if err != nil {
+		r.partition.Logger().Warn("gap between events, checking for expired events failed",
+			zap.Int64("after", last), zap.Int64("before", next), zap.Error(err))
+		return 0
+	}
+
+	// Only the numbers before the partition's beginning have expired. A gap after it comes from compaction.
+	expired := min(next, properties.BeginningSequenceNumber) - last - 1
+	if expired <= 0 {
+		r.compactedAt = time.Now()
+	}
+
+	return max(expired, 0)
+}
+
+func (r *reader) eventOf(received *azeventhubs.ReceivedEventData) Event {
+	event := Event{
+		Value:    received,
+		Size:     sizeOf(received),
+		Position: tenure.At(received.SequenceNumber).WithOffset(received.Offset).WithGeneration(r.generation),
+	}
+
+	switch reason := amqpcompat.Undecodable(received.SystemProperties); {
+	case reason != "" && r.stream.options.SkipUndecodable:
+		event.Err = tenure.Permanent(fmt.Errorf("%w: %s", ErrUndecodable, reason))
+	case reason != "":
+		event.Err = fmt.Errorf("%w: %s; to skip it: tenure event skip '%s' '%s' %d",
+			ErrUndecodable, reason, r.stream.Group(), r.partition.ID, received.SequenceNumber)
+	case r.stream.options.Key != nil:
+		event.Key = r.stream.options.Key(received)
+	case received.PartitionKey != nil:
+		event.Key = *received.PartitionKey
+	}
+
+	return event
+}
+
+// Close implements [consumer.Reader].
+func (r *reader) Close() error {
+	if r.link == nil {
+		return nil
+	}
+
+	defer func() { r.link = nil }()
+
+	return r.link.close()
+}
+
+// eventOverhead is approximately what the SDK allocates for an event in addition to its contents.
+const eventOverhead = 1 << 10
+
+func sizeOf(event *azeventhubs.ReceivedEventData) int {
+	size := eventOverhead + len(event.Body)
+
+	// The SDK sets Body only if the message has exactly one data section.
+	if raw := event.RawAMQPMessage; raw != nil && len(raw.Body.Data) > 1 {
+		for _, data := range raw.Body.Data {
+			size += len(data)
+		}
+	}
+
+	for name, value := range event.Properties {
+		size += len(name)
+		switch value := value.(type) {
+		case string:
+			size += len(value)
+		case []byte:
+			size += len(value)
+		}
+	}
+
+	return size
+}

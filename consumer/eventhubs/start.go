@@ -1,0 +1,127 @@
+package eventhubs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// hubAge is the maximum age of the hub's cached properties when a partition is opened. A hub cannot be deleted and
+// recreated in that time.
+const hubAge = time.Second
+
+func (s *Stream) bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
+	generation, _, err := s.generationWith(ctx, partition)
+	if err != nil {
+		return consumer.Bounds{}, err
+	}
+
+	properties, err := s.client.PartitionProperties(ctx, partition, time.Now())
+	if err != nil {
+		return consumer.Bounds{}, fmt.Errorf("%s: %w", s.Group(), err)
+	}
+
+	return consumer.Bounds{
+		Generation:     generation,
+		Earliest:       beforeRetained(properties),
+		Latest:         tenure.At(properties.LastEnqueuedSequenceNumber).WithOffset(properties.LastEnqueuedOffset),
+		NeverTruncated: true,
+	}, nil
+}
+
+// generationWith returns the generation of the hub, which must have the partition. Reconnections up to the returned
+// time have not changed it.
+func (s *Stream) generationWith(ctx context.Context, partition string) (string, time.Time, error) {
+	// A member opens many partitions together, and they share one query. But if the hub is deleted, its links fail, and
+	// the SDK may reconnect to a new hub of the same name. Properties from before either event could describe the old
+	// hub, so they are not used.
+	since := slices.MaxFunc(
+		[]time.Time{time.Now().Add(-hubAge), s.client.Dialed(), *s.linkFailedAt.Load()}, time.Time.Compare)
+
+	properties, err := s.client.HubProperties(ctx, since)
+	if err != nil {
+		return "", since, err
+	}
+
+	if !slices.Contains(properties.PartitionIDs, partition) {
+		return "", since, tenure.Permanent(fmt.Errorf("event hub %s has no partition %s: it has %d partitions",
+			properties.Name, partition, len(properties.PartitionIDs)))
+	}
+
+	return hubclient.GenerationOf(properties), since, nil
+}
+
+// begin translates a position for Event Hubs. If it contained placeholders, the first page reports it without them.
+func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
+	r.generation, r.hubCheckedAt, err = r.stream.generationWith(ctx, r.partition.ID)
+	if err != nil {
+		return err
+	}
+
+	// The consumer has compared the position with Bounds, but the hub may have been recreated since. Its sequence numbers
+	// then start over, and resuming at the old position would skip the first events of the new hub.
+	if after.Generation() != "" && after.Generation() != r.generation {
+		return tenure.Permanent(errRecreated)
+	}
+
+	if after.IsZero() {
+		r.start = configuredStart(r.stream.options.StartPositions, r.partition.ID)
+		r.partition.Logger().Info("starting without a checkpoint", zap.String("start", describe(r.start)))
+		return nil
+	}
+
+	// Whether the number that is stored with offset -1 can be kept depends on which events have expired.
+	lastExpired := int64(-1)
+	if after.Offset() == record.BeforeFirst().Offset() {
+		// This normally sends no request, because Bounds has just cached the properties.
+		properties, err := r.stream.client.PartitionProperties(ctx, r.partition.ID, r.hubCheckedAt)
+		if err != nil {
+			return err
+		}
+
+		lastExpired = beforeRetained(properties).SequenceNumber()
+	}
+
+	r.resumeAfter(withoutPlaceholders(after, lastExpired).WithGeneration(r.generation))
+	if r.last != after {
+		r.state = startChanged
+	}
+
+	return nil
+}
+
+// resumeAfter sets the position after which the next link starts.
+func (r *reader) resumeAfter(at tenure.Position) {
+	r.last = at
+	r.start = startAfter(at)
+}
+
+// checkHub returns an error if the hub was recreated.
+//
+// If the hub is deleted and recreated while we read it, the SDK reconnects without telling us, and continues at the old
+// sequence number. We would skip the first events of the new hub, and checkpoint the others with the old generation. So
+// no event is returned until the hub has been queried after the latest connection was made.
+func (r *reader) checkHub(ctx context.Context) error {
+	if dialed := r.stream.client.Dialed(); dialed.After(r.hubCheckedAt) {
+		// The query updates the client's Generation.
+		if _, err := r.stream.client.HubProperties(ctx, dialed); err != nil {
+			return err
+		}
+
+		r.hubCheckedAt = dialed
+	}
+
+	if r.stream.client.Generation() != r.generation {
+		return tenure.Permanent(errRecreated)
+	}
+
+	return nil
+}

@@ -1,0 +1,127 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/consumer"
+)
+
+// All partitions feed one goroutine, which inserts their events together and then acknowledges them.
+func ExampleLoop() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+
+	// The queue is closed only after Run has returned, because a shutdown waits for the acknowledgements.
+	queue := make(chan consumer.Received[string], 1000)
+	defer close(queue)
+
+	go func() {
+		var batch []consumer.Received[string]
+		for e := range queue {
+			// The partition was lost or has restarted, so the event will come again.
+			if e.Context().Err() != nil {
+				continue
+			}
+
+			// A real program also inserts on a timer, or the last events of a partition would hold up its handover.
+			if batch = append(batch, e); len(batch) < 3 {
+				continue
+			}
+
+			fmt.Println("inserted", batch[0].Value, batch[1].Value, batch[2].Value)
+			for _, e := range batch {
+				e.Ack()
+			}
+
+			batch = nil
+			stop()
+		}
+	}()
+
+	handler := consumer.Loop(func(ctx context.Context, r *consumer.Receiver[string]) error {
+		for {
+			events, err := r.Receive(ctx, 100)
+			if err != nil {
+				return err // After ErrClosed, the consumer waits for the remaining acknowledgements.
+			}
+
+			for _, e := range events {
+				select {
+				case queue <- e: // Another goroutine calls e.Ack.
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+		}
+	})
+
+	consumeWords(ctx, "warehouse", handler, new(consumer.Options), "tea", "milk", "rice")
+	// Output:
+	// inserted tea milk rice
+}
+
+// A partition counts letters in memory. It saves a snapshot on a timer and before it moves, and resumes from that.
+func ExampleReceiver_StartAfter() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+
+	type snapshot struct {
+		Letters    int
+		Last       int64 // -1 before the first event
+		Generation string
+	}
+
+	// A real store would have one for each partition, and would reject a save with an outdated Partition.FencingToken.
+	saved := snapshot{Letters: len("tea"), Last: 0}
+
+	count := consumer.Loop(func(ctx context.Context, r *consumer.Receiver[string]) error {
+		state := saved
+		if err := r.StartAfter(tenure.At(state.Last).WithGeneration(state.Generation)); err != nil {
+			return err
+		}
+
+		for {
+			period, cancel := context.WithTimeout(ctx, time.Minute)
+
+			var err error
+			for err == nil {
+				var events []consumer.Received[string]
+				events, err = r.Receive(period, 100)
+
+				for _, e := range events {
+					state.Letters += len(e.Value)
+					state.Last = e.Position.SequenceNumber()
+					state.Generation = e.Position.Generation()
+
+					if e.Value == "rice" {
+						stop()
+					}
+				}
+			}
+
+			cancel()
+
+			// If the partition is lost, its next owner may have saved a later snapshot.
+			if ctx.Err() != nil {
+				return err
+			}
+
+			// If a real save fails, it is best to keep counting, and to try again after the next period.
+			saved = state
+			r.AckAll()
+
+			if !errors.Is(err, context.DeadlineExceeded) {
+				return err
+			}
+		}
+	})
+
+	consumeWords(ctx, "letters", count, new(consumer.Options), "tea", "milk", "rice")
+	fmt.Println(saved.Letters, "letters up to event", saved.Last)
+	// Output:
+	// 11 letters up to event 2
+}

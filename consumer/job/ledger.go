@@ -1,0 +1,204 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/driver/stall"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// Ledger is a destination that records the progress of one part atomically with its effects. The ledger, not etcd, is
+// the source of truth for that progress. Package exactlyonce implements it for Postgres. Its methods are never called
+// concurrently.
+type Ledger interface {
+	// Step does the next piece of work from the ledger's own cursor, and reports whether the part is done. The first
+	// 200 bytes of progress are stored in etcd, for display only.
+	Step(ctx context.Context) (done bool, progress string, err error)
+
+	// Done reports whether the ledger records the part as done. It must not change anything.
+	Done(ctx context.Context) (bool, error)
+
+	// Close releases the ledger's resources. Its error is only logged.
+	Close() error
+}
+
+// WithLedger returns a handler that processes a part in steps, like [Steps], but leaves the cursor to a [Ledger].
+//
+// open is called before the first step, and its error is treated like a step's. The ledger is closed when the part is
+// done or moves, and after a failed step: the retry opens a new one. So Part.Attempt is that of the ledger's first
+// step, and each later step is a first attempt.
+//
+// Options.StallLimit is the deadline of each Step. open and Done get at least a minute. The ledger must not keep their
+// contexts.
+//
+// Before [Job.Run] returns, it opens a ledger for each part that is done according to etcd, and calls only Done. The
+// process does not own these parts, so Part.FencingToken and Part.Attempt are 0. Parts that are not done according to
+// their ledger, for example after a restore from a backup, are processed again. A failed check is retried like a step,
+// and Run returns the last error.
+func WithLedger(open func(ctx context.Context, part Part) (Ledger, error)) Handler {
+	return Handler{openLedger: open}
+}
+
+// maxProgress is how many bytes of a ledger's progress are stored.
+const maxProgress = 200
+
+// lazyLedger opens a ledger during the first call that needs it, so that the rules for calls also apply to opening.
+type lazyLedger struct {
+	open    func(ctx context.Context, part Part) (Ledger, error)
+	owner   driver.LedgerOwner // zero if the process does not own the part
+	overdue func()             // called if a step ignores its deadline, see stall.Call
+	opened  Ledger
+}
+
+func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
+	if l.opened != nil {
+		return nil
+	}
+
+	opened, err := l.open(ctx, part)
+	if err != nil {
+		return err
+	}
+
+	if opened == nil {
+		return tenure.Permanent(errors.New("the function of WithLedger returned neither a ledger nor an error"))
+	}
+
+	if own, ok := opened.(driver.Ledger); ok {
+		own.Attach(l.owner)
+	}
+
+	l.opened = opened
+	return nil
+}
+
+// step is a [stepFunc].
+func (l *lazyLedger) step(ctx context.Context, part Part, _ tenure.Position) (tenure.Position, bool, error) {
+	limit := l.owner.StallLimit
+	err := stall.Call(ctx, stall.LedgerLimit(limit), l.overdue, func(ctx context.Context) error {
+		return l.ensureOpen(ctx, part)
+	})
+	if err != nil {
+		return tenure.Position{}, false, err
+	}
+
+	// Such a ledger applies both limits itself, see driver.LedgerOwner.
+	if _, isOwn := l.opened.(driver.Ledger); isOwn {
+		limit += stall.LedgerLimit(limit)
+	}
+
+	var done bool
+	var progress string
+	err = stall.Call(ctx, limit, l.overdue, func(ctx context.Context) (err error) {
+		done, progress, err = l.opened.Step(ctx)
+		return err
+	})
+
+	if len(progress) > maxProgress {
+		progress = progress[:maxProgress] + "…"
+	}
+
+	// Each step writes a checkpoint, even if progress is empty, because crashes are counted from the latest checkpoint.
+	return tenure.AtOffset(cmp.Or(strings.ToValidUTF8(progress, ""), "-")), done, err
+}
+
+func (l *lazyLedger) close(log *zap.Logger) {
+	if l.opened == nil {
+		return
+	}
+
+	if err := <-goCall(l.opened.Close); err != nil {
+		log.Warn("closing the ledger failed", zap.Error(err))
+	}
+}
+
+// reopenUndone deletes the checkpoints of the parts that are done according to group, but not according to their
+// ledgers. It reports whether there were any.
+func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *groups.Snapshot, done []string) (
+	bool, error,
+) {
+	if j.handler.openLedger == nil {
+		return false, nil
+	}
+
+	var undone []tenure.Checkpoint
+	for _, id := range done {
+		isDone, err := j.askLedger(ctx, id)
+		if err != nil {
+			return false, &ledgerError{part: id, err: err}
+		}
+
+		if !isDone {
+			undone = append(undone, tenure.Checkpoint{Group: j.group, PartitionID: id})
+		}
+	}
+
+	if len(undone) == 0 {
+		return false, nil
+	}
+
+	j.log.Warn("parts are done in etcd but not in their ledger, working on them again",
+		zap.Int("parts", len(undone)), zap.String("first", undone[0].PartitionID))
+
+	err := records.RewriteCheckpoints(ctx, group, undone, nil)
+	if errors.Is(err, tenure.ErrCheckpointConflict) {
+		// Another process was faster. The next check finds what is left.
+		err = nil
+	}
+
+	return true, err
+}
+
+func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
+	part := Part{Group: j.group, ID: id, log: j.log.With(zap.String("partition", id))}
+	ledger := lazyLedger{open: j.handler.openLedger}
+	defer ledger.close(part.log)
+
+	if limit := stall.LedgerLimit(j.options.StallLimit); limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, limit, stall.ErrStalled)
+		defer cancel()
+	}
+
+	err = <-goCall(func() (err error) {
+		if err := ledger.ensureOpen(ctx, part); err != nil {
+			return err
+		}
+
+		done, err = ledger.opened.Done(ctx)
+		return err // ledgerError wraps it.
+	})
+
+	return done, err
+}
+
+// ledgerError means that a ledger could not report whether a part is done.
+type ledgerError struct {
+	part string
+	err  error
+}
+
+func (e *ledgerError) Error() string {
+	return fmt.Sprintf("ask the ledger whether part %s is done: %v", e.part, e.err)
+}
+
+func (e *ledgerError) Unwrap() error { return e.err }
+
+// isLastCheck counts a failed check of the ledgers, and reports whether to stop retrying. The caller holds j.mu.
+func (j *Job) isLastCheck(err *ledgerError) bool {
+	class, _ := retry.ClassOf(err)
+	if class == retry.Counted {
+		j.failedChecks++
+	}
+
+	return class == retry.Permanent || j.failedChecks >= j.options.MaxAttempts
+}

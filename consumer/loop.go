@@ -1,0 +1,341 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/record/ledger"
+	"github.com/tenure-go/tenure/internal/validate"
+)
+
+// Loop returns a handler that owns its loop. run is called once for each partition that the process acquires. It
+// receives events when it wants them, and acknowledges each one once its effect is durable, at any time and in any
+// order:
+//
+//	func(ctx context.Context, r *consumer.Receiver[Order]) error {
+//		for {
+//			events, err := r.Receive(ctx, 100)
+//			if err != nil {
+//				return err
+//			}
+//			for _, e := range events {
+//				pipeline.Send(ctx, e.Value, e.Ack) // blocks while it is full, and calls Ack later
+//			}
+//		}
+//	}
+//
+// Use it if the destination acknowledges later, if one batch spans partitions or is too large for memory, or if a
+// partition has state. The stream is read as for any other handler.
+//
+// # Stopping
+//
+// When the partition moves, the consumer stops or reading has to start over, Receive returns [ErrClosed]. run should
+// then flush what it holds, and return that error or nil. The consumer waits for the remaining acknowledgements, so a
+// rebalance or a shutdown repeats no events, provided that all this takes less than the drain timeout. ctx stays valid
+// until then, even after run has returned.
+//
+// Receive also returns ErrClosed once ctx is canceled: the partition is lost, or the drain timeout has expired. Another
+// process may own it already, so flush only if ctx.Err() is nil. The process can still be paused after that check. If
+// a late write would do harm, as an old snapshot does, fence it with [Partition].FencingToken.
+//
+// # Failures
+//
+// Any other return, a panic or [Received.Nack] fails the partition. The consumer waits for no acknowledgement, and
+// calls run again with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. That, a crash or a
+// drain timeout repeats all events from the oldest one that was not acknowledged, even later ones that were. A crash
+// also repeats those that the stored checkpoint did not cover yet: at most one CheckpointInterval's worth, or
+// [Options].CheckpointCount. Receive waits for the checkpoint when either limit is reached, but Ack does not, so the
+// events that run holds at that moment come on top.
+//
+// The consumer neither retries nor skips an event that run has received. To ignore one, acknowledge it. If you retry a
+// destination yourself, nothing is repeated, but the consumer does not know the error. It reports a slow call, in the
+// log, "tenure partition list" and "tenure doctor", if for half the drain timeout:
+//
+//   - events are waiting, but run does not call Receive, for example because its queue is full; or
+//   - an event is not acknowledged, although a later one is.
+//
+// # Options
+//
+//   - BufferBytes and ReadAhead limit the events that wait for Receive. Nothing limits those that are received and not
+//     acknowledged. The consumer does not keep them, so bound your own queue.
+//   - The lag includes the events that are not acknowledged.
+//   - For [Consumer.Ready], a success is the acknowledgement of a partition's oldest event, even one that you ignore.
+//     A partition that waits for that is not idle, so each step of a rollout waits for the first flush. An event on
+//     which run always fails is no excuse.
+//   - StallLimit restarts a partition that has events to receive or to acknowledge, but whose oldest one has not been
+//     acknowledged for that long. So it must be well above the time between your flushes. Once the receiver is
+//     closed, the drain timeout applies instead. Until the first Receive, the limit is at least a minute.
+//   - SkipAfter and [Handler.OnSkip] apply only to events that cannot be decoded.
+//   - Concurrency must not be above 1: start your own goroutines.
+//
+// Unlike the calls of other handlers, Receive does not wait for a free CPU.
+func Loop[T any](run func(ctx context.Context, r *Receiver[T]) error) Handler[T] {
+	return Handler[T]{size: 1, loop: run}
+}
+
+// ErrClosed is returned by [Receiver.Receive] once it will return no more events: the partition is draining or lost,
+// or reading has to start over. The error's text gives the reason.
+var ErrClosed = errors.New("the partition's receiver is closed")
+
+// Receiver returns the events of one partition, during one call of a [Loop]'s function. It is safe for concurrent use.
+type Receiver[T any] struct {
+	// Partition is the partition that is read.
+	Partition *Partition
+
+	// These never change.
+	owned    context.Context
+	stopping context.Context // canceled by a drain, and when the handler or the delivery has returned
+
+	// The delivery begins with the first Receive, so that the handler can choose its start before.
+	choice    sync.Mutex      // guards the next two fields until wanted is closed
+	start     driver.Progress // the checkpoint, or what StartAfter has replaced it with
+	hasChosen bool            // StartAfter has replaced it
+	wanted    chan struct{}
+	delivery  atomic.Pointer[delivery[T]] // nil until it can hand out events
+	available chan struct{}               // wakes Receive
+}
+
+// Received is an event that a [Receiver] has returned. No checkpoint passes it until it is acknowledged.
+type Received[T any] struct {
+	Event[T]
+
+	receipt receipt[T]
+}
+
+// Ack acknowledges that the event's effect is durable, or that it needs none. It returns immediately, and may be called
+// from any goroutine, in any order, and more than once. It does nothing once the handler's context is canceled: the
+// partition's next owner gets the event again.
+func (e Received[T]) Ack() {
+	if r := e.receipt; r.delivery != nil {
+		r.delivery.acknowledge(func(w *ackWindow) { w.ack(r.index, r.position) })
+	}
+}
+
+// Nack fails the partition because the event cannot be delivered, as if the function of [Loop] had returned err. It
+// also works after that function has returned, and then ends the wait for acknowledgements. It cancels the handler's
+// context, so all events from the oldest unacknowledged one are repeated. Like Ack, it may be called from any
+// goroutine.
+func (e Received[T]) Nack(err error) {
+	if r := e.receipt; r.delivery != nil {
+		r.delivery.nack(r.position, cmp.Or(err, errNacked))
+	}
+}
+
+var errNacked = errors.New("the handler has called Nack with a nil error")
+
+// Context returns the context of the function of [Loop] that has received the event. It outlasts that function while
+// the consumer waits for acknowledgements. Once it is canceled, the event is stale: it will be delivered again, here or
+// elsewhere. So a queue that outlives the function should drop such events, or each restart adds another copy.
+func (e Received[T]) Context() context.Context {
+	if d := e.receipt.delivery; d != nil {
+		return d.owned
+	}
+
+	return context.Background()
+}
+
+// StartAfter makes the receiver start after a position instead of the checkpoint, for a handler that restores its state
+// from a snapshot. Keep the sequence number and the generation of the snapshot's last event with it, and pass
+// tenure.At(number).WithGeneration(generation). If there is no snapshot, pass [tenure.Earliest].
+//
+// The position becomes the checkpoint, and is compared with the stream's [Bounds] like any other. So if the partition
+// was recreated, the next event is the first of a new generation, and if it was truncated, it is paused. An operator's
+// reset has no effect on such a handler: to replay events, replace its snapshot. An event that was skipped because it
+// could not be decoded stays skipped, unless it can be decoded by now.
+//
+// Errors: [tenure.ErrInvalidArgument], if the position has no sequence number, or Receive was already called. The same
+// if the position is after the one given to "tenure checkpoint truncate" or "reset --reapply", until the snapshot is
+// replaced. Return the error, so that the partition is shown as failing.
+func (r *Receiver[T]) StartAfter(at tenure.Position) error {
+	r.choice.Lock()
+	defer r.choice.Unlock()
+
+	problems := new(validate.Problems)
+	check := problems.At("StartAfter").Check
+	check(at.HasSequenceNumber() && at.SequenceNumber() >= -1, "", at, "a sequence number, or tenure.Earliest()")
+	check(!r.isWanted(), "", "called after Receive", "a call before the first Receive")
+
+	// The stream reuses the numbers after a truncation. If it has grown back, nothing else would notice that.
+	forget, _ := ledger.DecodeForget(r.start.State.Forget)
+	isForgotten := at.SequenceNumber() > forget.After() && !areOtherGenerations(at.Generation(), r.start.Generation())
+	check(!isForgotten, "", at, fmt.Sprintf("a snapshot at sequence number %d or earlier, because an operator has "+
+		"asked to forget the later events", forget.After()))
+
+	if err := problems.Err(); err != nil {
+		return err
+	}
+
+	// As after a reset, "earliest" is whatever the stream still has, and the events before that are not reported as lost.
+	stored := r.start.State
+	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Skips: stored.Skips, Blocked: stored.Blocked}
+	r.start = driver.Progress{Position: at, State: state}
+	r.hasChosen = true
+	return nil
+}
+
+func (r *Receiver[T]) isWanted() bool {
+	select {
+	case <-r.wanted:
+		return true
+	default:
+		return false
+	}
+}
+
+// Receive returns the next events in order, at least one and at most limit. It waits only while there are none, or
+// while a checkpoint is overdue. ctx limits this call alone, so a program that flushes on a timer passes a deadline,
+// and calls Receive again afterwards.
+//
+// It returns either events or an error. The errors of the stream are retried, see [Reader].
+//
+// Errors, in order of precedence: [tenure.ErrInvalidArgument] if limit is below 1; [ErrClosed]; and [context.Cause] of
+// ctx, even if events are waiting.
+func (r *Receiver[T]) Receive(ctx context.Context, limit int) ([]Received[T], error) {
+	if limit < 1 {
+		return nil, fmt.Errorf("%w: the limit of Receive is %d, want 1 or more", tenure.ErrInvalidArgument, limit)
+	}
+
+	r.choice.Lock()
+	if !r.isWanted() {
+		close(r.wanted)
+	}
+
+	r.choice.Unlock()
+
+	for r.stopping.Err() == nil && ctx.Err() == nil {
+		if d := r.delivery.Load(); d != nil {
+			// Err reads the trust clock, so no event is returned after the lease may have expired.
+			if events := d.handOut(limit); len(events) > 0 && r.owned.Err() == nil {
+				return events, nil
+			}
+		}
+
+		select {
+		case <-r.available:
+		case <-r.stopping.Done():
+		case <-ctx.Done():
+		}
+	}
+
+	// If this call has taken the signal, another one may need it.
+	signal(r.available)
+
+	// The reason is not wrapped. If it matched context.DeadlineExceeded, a program would take it for its own timer, and
+	// call Receive forever.
+	if reason := cmp.Or(context.Cause(r.owned), context.Cause(r.stopping)); reason != nil {
+		return nil, fmt.Errorf("%w: %s", ErrClosed, reason.Error())
+	}
+
+	return nil, context.Cause(ctx)
+}
+
+// AckAll acknowledges all events that Receive has returned so far. It is for a handler that makes them durable together
+// and in its own goroutine, as when it closes a file or saves a snapshot. A callback must use [Received.Ack] instead,
+// because later events may have been received in the meantime.
+func (r *Receiver[T]) AckAll() {
+	if d := r.delivery.Load(); d != nil {
+		d.acknowledge((*ackWindow).ackAll)
+	}
+}
+
+// Checkpoint stores the position before the oldest event that is not acknowledged, and waits until it is durable. That
+// also happens by itself, so call it only if a crash should repeat less. It retries for as long as the process owns the
+// partition, even during a drain.
+//
+// It fails if the handler's context is canceled, and any other error, such as [tenure.ErrOwnershipLost], cancels that.
+func (r *Receiver[T]) Checkpoint() error {
+	// There may be nothing to write only because the latest acknowledgements were ignored.
+	if r.owned.Err() != nil {
+		return fmt.Errorf("write a checkpoint: %w", context.Cause(r.owned))
+	}
+
+	if d := r.delivery.Load(); d != nil {
+		return d.save()
+	}
+
+	return nil
+}
+
+// Draining returns a channel that is closed when Receive begins to return [ErrClosed]. A handler that is retrying its
+// destination can use it to give up and return that failure, instead of using up the drain timeout.
+func (r *Receiver[T]) Draining() <-chan struct{} { return r.stopping.Done() }
+
+var errLoopReturned = errors.New("the function of Loop returned nil before Receive had returned ErrClosed")
+
+// runLoop calls the function of a [Loop], and runs the delivery beside it.
+func (o *ownership[T]) runLoop(stored driver.Progress) error {
+	stopping, stop := context.WithCancelCause(o.stopping)
+	defer stop(nil)
+
+	o.stopping = stopping
+	o.receiver = &Receiver[T]{
+		Partition: o.partition,
+		owned:     o.owned,
+		stopping:  stopping,
+		start:     stored,
+		wanted:    make(chan struct{}),
+		available: make(chan struct{}, 1),
+	}
+
+	// If reading fails, the receiver closes although the member does not drain, and the delivery no longer watches the
+	// stall limit. Without a timeout of its own, a handler that waits for its destination could keep the partition
+	// forever.
+	timeout := time.AfterFunc(math.MaxInt64, func() { o.run.Abort(balancer.ErrDrainTimeout) })
+	defer timeout.Stop()
+
+	delivered := make(chan error, 1)
+	go func() {
+		// If Source.Start calls runtime.Goexit, only the deferred function runs.
+		err := errGoexit
+		defer func() {
+			timeout.Reset(o.consumer.options.DrainTimeout)
+			stop(err)
+			delivered <- err
+		}()
+
+		err = protect(func() error { return o.deliverToReceiver(stored) })
+	}()
+
+	err := protect(func() error { return o.handler.loop(o.owned, o.receiver) })
+	wasClosed := stopping.Err() != nil
+	stop(errors.New("the handler has returned"))
+	deliveryErr := <-delivered
+
+	hasFinished := wasClosed && (err == nil || errors.Is(err, ErrClosed))
+	if !hasFinished {
+		return errors.Join(cmp.Or(err, errLoopReturned), deliveryErr)
+	}
+
+	if d := o.receiver.delivery.Load(); d != nil {
+		d.awaitAcks()
+	}
+
+	return deliveryErr
+}
+
+// deliverToReceiver runs the delivery, once the handler wants events.
+func (o *ownership[T]) deliverToReceiver(stored driver.Progress) error {
+	// A handler can hang while it loads its snapshot, as a ledger can while it opens.
+	err := o.timed("call Receive for the first time", func() error {
+		select {
+		case <-o.receiver.wanted:
+		case <-o.stopping.Done():
+		}
+
+		return nil
+	})
+	if err != nil || o.stopping.Err() != nil {
+		return nil //nolint:nilerr // The member knows why the run has ended.
+	}
+
+	return o.deliver(stored, o.receiver.start)
+}

@@ -1,0 +1,344 @@
+package etcdtest
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/child"
+)
+
+// memberEnv is the environment variable that holds the path of an etcd node's configuration file.
+const memberEnv = "ETCDTEST_MEMBER"
+
+// RunMember runs an etcd node and exits if [StartProcesses] started this process. Otherwise it returns immediately.
+// Test binaries that use StartProcesses must call it first in their TestMain, as [Main] does.
+func RunMember() {
+	file := os.Getenv(memberEnv)
+	if file == "" {
+		return
+	}
+	if err := runMember(file); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+func runMember(file string) error {
+	cfg, err := embed.ConfigFromFile(file)
+	if err != nil {
+		return fmt.Errorf("read the configuration: %w", err)
+	}
+	// Standard input reaches EOF when the parent closes it or exits for any reason.
+	commands := make(chan string)
+	go func() {
+		defer close(commands)
+		for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+			commands <- lines.Text()
+		}
+	}()
+	terminated, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	server, err := embed.StartEtcd(cfg)
+	if err != nil {
+		return fmt.Errorf("start: %w", err)
+	}
+	for {
+		select {
+		case err := <-server.Err():
+			return fmt.Errorf("serve: %w", err)
+		case <-terminated.Done():
+			server.Close()
+			return nil
+		case command, ok := <-commands:
+			if !ok {
+				return nil // without closing the server: no client is left
+			}
+			runCommand(server.Server, command)
+		}
+	}
+}
+
+// Commands for an etcd node's process. Each takes the name of a peer.
+const (
+	cutCommand  = "cut "
+	healCommand = "mend "
+)
+
+func runCommand(server *etcdserver.EtcdServer, command string) {
+	for _, m := range server.Cluster().Members() {
+		switch command {
+		case cutCommand + m.Name:
+			server.CutPeer(m.ID)
+		case healCommand + m.Name:
+			server.MendPeer(m.ID)
+		}
+	}
+}
+
+// Processes is an etcd cluster whose nodes run in separate processes.
+type Processes struct {
+	nodes
+
+	all []*process
+}
+
+type process struct {
+	cfg     *embed.Config
+	command []string
+
+	mu     sync.Mutex
+	child  *child.Process // nil if it was killed
+	stdin  io.WriteCloser
+	stderr *strings.Builder
+}
+
+// StartProcesses runs an etcd cluster of n nodes in separate processes until the test ends. The test binary's TestMain
+// must call [RunMember]. Options can change only these settings: timing, fsync, the snapshot count, the limits on
+// operations and request bytes, the quota, the token lifetime, and the advertised peer URL.
+func StartProcesses(tb testing.TB, n int, options ...Option) *Processes {
+	tb.Helper()
+	binary, err := os.Executable()
+	if err != nil {
+		tb.Fatalf("etcdtest: find the test's binary: %v", err)
+	}
+	return StartProcessesOf(tb, binary, n, options...)
+}
+
+// StartProcessesOf is [StartProcesses] with another binary, which must call [RunMember] first.
+func StartProcessesOf(tb testing.TB, binary string, n int, options ...Option) *Processes {
+	tb.Helper()
+	return startProcesses(tb, []string{binary}, n, options)
+}
+
+// StartEtcdBinary is [StartProcesses] with an etcd server binary of any version. Its nodes cannot be isolated.
+func StartEtcdBinary(tb testing.TB, binary string, n int, options ...Option) *Processes {
+	tb.Helper()
+	return startProcesses(tb, []string{binary, "--config-file"}, n, options)
+}
+
+// startProcesses passes each node's configuration file both as the last argument and in the environment.
+func startProcesses(tb testing.TB, command []string, n int, options []Option) *Processes {
+	tb.Helper()
+	p := &Processes{nodes: nodes{tb: tb}}
+	tb.TempDir() // It must be removed after the nodes have stopped.
+	tb.Cleanup(p.killAll)
+	for try := 1; ; try++ {
+		p.endpoints, p.all = nil, nil
+		for _, cfg := range configure(tb, n, options) {
+			p.endpoints = append(p.endpoints, cfg.ListenClientUrls[0].String())
+			p.all = append(p.all, &process{cfg: cfg, command: append(slices.Clone(command), writeConfig(tb, cfg))})
+		}
+		err := startAll(p.all)
+		if err == nil {
+			return p
+		}
+		p.killAll()
+		if !strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) || try == maxStartTries {
+			tb.Fatalf("etcdtest: start etcd: %v", err)
+		}
+	}
+}
+
+// writeConfig writes a node's configuration in the format of etcd's --config-file, and returns the path.
+func writeConfig(tb testing.TB, cfg *embed.Config) string {
+	tb.Helper()
+	client, peer := cfg.ListenClientUrls[0].String(), cfg.ListenPeerUrls[0].String()
+	encoded, err := json.Marshal(map[string]any{
+		"name": cfg.Name, "data-dir": cfg.Dir, "log-level": "error", "enable-grpc-gateway": false,
+		"initial-cluster": cfg.InitialCluster, "initial-cluster-token": cfg.InitialClusterToken,
+		"listen-client-urls": client, "advertise-client-urls": client,
+		"listen-peer-urls": peer, "initial-advertise-peer-urls": cfg.AdvertisePeerUrls[0].String(),
+		"heartbeat-interval": cfg.TickMs, "election-timeout": cfg.ElectionMs, "unsafe-no-fsync": cfg.UnsafeNoFsync,
+		"max-txn-ops": cfg.MaxTxnOps, "max-request-bytes": cfg.MaxRequestBytes, "snapshot-count": cfg.SnapshotCount,
+		"quota-backend-bytes": cfg.QuotaBackendBytes, "auth-token-ttl": cfg.AuthTokenTTL, "bcrypt-cost": cfg.BcryptCost,
+	})
+	require.NoError(tb, err)
+	file := cfg.Dir + ".json"
+	require.NoError(tb, os.WriteFile(file, encoded, 0o600))
+	return file
+}
+
+// startAll starts etcd nodes and waits until they have a quorum.
+func startAll(all []*process) error {
+	for _, m := range all {
+		if err := m.start(); err != nil {
+			return err
+		}
+	}
+	for _, m := range all {
+		err := await(m.child.Exited(), func() bool { return isHealthy(m.cfg.ListenClientUrls[0].String()) })
+		if errors.Is(err, errExited) {
+			err = fmt.Errorf("%w: %s", err, m.stderr)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", strings.Join(m.command, " "), err)
+		}
+	}
+	return nil
+}
+
+func (p *Processes) killAll() {
+	for _, m := range p.all {
+		m.kill()
+	}
+}
+
+// Signal sends a signal to the i-th etcd node.
+func (p *Processes) Signal(i int, signal os.Signal) {
+	p.tb.Helper()
+	p.all[i].signal(p.tb, signal)
+}
+
+func (m *process) signal(tb testing.TB, signal os.Signal) {
+	tb.Helper()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.child.Signal(signal); err != nil {
+		tb.Fatalf("etcdtest: %v: exit status %d: %s", err, m.child.Wait(), m.stderr)
+	}
+}
+
+// Isolate disconnects the i-th etcd node from its peers. Clients can still reach it. If the node is paused, this takes
+// effect when it resumes. A restart reconnects it.
+func (p *Processes) Isolate(i int) { p.commandPeers(i, cutCommand) }
+
+// Heal reverts [Processes.Isolate].
+func (p *Processes) Heal(i int) { p.commandPeers(i, healCommand) }
+
+func (p *Processes) commandPeers(i int, command string) {
+	for j := range p.all {
+		if j != i {
+			p.commandPair(i, j, command)
+		}
+	}
+}
+
+// CutLink disconnects two etcd nodes from each other, but not from the others.
+func (p *Processes) CutLink(i, j int) { p.commandPair(i, j, cutCommand) }
+
+// HealLink reverts [Processes.CutLink].
+func (p *Processes) HealLink(i, j int) { p.commandPair(i, j, healCommand) }
+
+func (p *Processes) commandPair(i, j int, command string) {
+	p.all[i].sendCommand(command + p.all[j].cfg.Name)
+	p.all[j].sendCommand(command + p.all[i].cfg.Name)
+}
+
+// sendCommand sends a command to the process if it is running.
+func (m *process) sendCommand(command string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.child != nil {
+		_, _ = io.WriteString(m.stdin, command+"\n") // fails if the process is exiting
+	}
+}
+
+// Kill sends SIGKILL to the i-th etcd node and waits until it has exited. Calling it again has no effect.
+func (p *Processes) Kill(i int) {
+	p.all[i].kill()
+}
+
+// stopTimeout is how long Stop waits before it kills an etcd node.
+const stopTimeout = 10 * time.Second
+
+// Stop shuts down the i-th etcd node and waits until it has exited. A leader transfers leadership first. Stop kills a
+// node that does not exit within stopTimeout.
+func (p *Processes) Stop(i int) {
+	p.tb.Helper()
+	p.Signal(i, syscall.SIGTERM)
+	select {
+	case <-p.all[i].child.Exited():
+	case <-time.After(stopTimeout):
+	}
+	p.Kill(i)
+}
+
+// Dir returns the data directory of the i-th etcd node.
+func (p *Processes) Dir(i int) string { return p.all[i].cfg.Dir }
+
+// RestoreFlags returns the etcdutl flags that restore a snapshot as the i-th etcd node.
+func (p *Processes) RestoreFlags(i int) []string {
+	cfg := p.all[i].cfg
+	return []string{
+		"--name=" + cfg.Name, "--data-dir=" + cfg.Dir, "--initial-cluster=" + cfg.InitialCluster,
+		"--initial-cluster-token=" + cfg.InitialClusterToken,
+		"--initial-advertise-peer-urls=" + cfg.AdvertisePeerUrls[0].String(),
+	}
+}
+
+// RestartAll kills the running etcd nodes, and starts all nodes again with the same data and ports.
+func (p *Processes) RestartAll() {
+	p.tb.Helper()
+	p.restart(p.all)
+}
+
+// Restart kills the i-th etcd node if it is running, and starts it again with the same data and ports.
+func (p *Processes) Restart(i int) {
+	p.tb.Helper()
+	p.restart(p.all[i : i+1])
+}
+
+// Replace shuts down the i-th etcd node and restarts it from another binary, with the same data and ports. The options
+// change its configuration.
+func (p *Processes) Replace(i int, binary string, options ...Option) {
+	p.tb.Helper()
+	p.Stop(i)
+	m := p.all[i]
+	for _, option := range options {
+		option(m.cfg)
+	}
+	m.command = []string{binary, "--config-file", writeConfig(p.tb, m.cfg)}
+	p.Restart(i)
+}
+
+func (p *Processes) restart(all []*process) {
+	p.tb.Helper()
+	for _, m := range all {
+		m.kill()
+	}
+	if err := startAll(all); err != nil {
+		p.tb.Fatalf("etcdtest: restart etcd: %v", err)
+	}
+}
+
+func (m *process) start() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	cmd := testkit.Command(m.command[0], m.command[1:]...)
+	cmd.Env = append(os.Environ(), memberEnv+"="+m.command[len(m.command)-1])
+	m.stderr = &strings.Builder{}
+	cmd.Stderr = m.stderr
+	var err error
+	if m.stdin, err = cmd.StdinPipe(); err != nil {
+		return err
+	}
+	m.child, err = child.Start(strings.Join(m.command, " "), cmd)
+	return err
+}
+
+func (m *process) kill() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.child != nil {
+		m.child.Kill()
+		m.child = nil
+	}
+}
