@@ -265,7 +265,7 @@ func (d dependent) Close(ctx context.Context) { d.store.stop(ctx) }
 // It is not part of the stable API. Programs must not use it, because it lets them break the store's guarantees.
 func (s *Store) Session() *session.Session { return s.session }
 
-// Metrics returns the Prometheus metrics of the store and its lease; docs/operations.md describes them. All stores use
+// Metrics returns the Prometheus metrics of the store and its lease; docs/reference.md describes them. All stores use
 // the same metric names, so distinguish several stores in one process with prometheus.WrapRegistererWith. A balancer
 // member's metrics include its store's.
 func (s *Store) Metrics() prometheus.Collector { //nolint:ireturn // Registries take this interface.

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// The three etcd nodes are upgraded one at a time, from 3.5 to 3.6 and then to 3.7, as docs/operations.md describes. A
+// The three etcd nodes are upgraded one at a time, from 3.5 to 3.6 and then to 3.7, as docs/etcd.md describes. A
 // group writes checkpoints throughout. No event is lost or repeated.
 func TestGroup_SurvivesRollingEtcdUpgrade(t *testing.T) {
 	t.Parallel()

@@ -30,7 +30,7 @@ func (k *Keeper) countLoss(err error) {
 	k.meters.Lost.WithLabelValues(reason).Inc()
 }
 
-// Metrics returns the keeper's Prometheus metrics for registration. docs/operations.md describes them. A store's
+// Metrics returns the keeper's Prometheus metrics for registration. docs/reference.md describes them. A store's
 // metrics include those of its keeper.
 func (k *Keeper) Metrics() prometheus.Collector { //nolint:ireturn // Registries take this interface.
 	return k.meters.With(func() float64 {

@@ -73,7 +73,7 @@ func TestCheckpointImport_KeepsLedgerSummary(t *testing.T) {
 	require.NotContains(t, other, "ledger")
 }
 
-// An event hub's group is imported into an empty etcd under its short name, as docs/operations.md describes. Its
+// An event hub's group is imported into an empty etcd under its short name, as docs/etcd.md describes. Its
 // consumers use the full name, which comes from the file.
 func TestCheckpointImport_ResolvesShortGroupName(t *testing.T) {
 	t.Parallel()

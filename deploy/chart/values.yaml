@@ -133,7 +133,7 @@ monitor:
   enabled: true
   # Overrides for the etcd values above. If the fleet authenticates to etcd, the monitor needs separate credentials,
   # because it is exposed to everyone who can reach the page. Read permission is enough: {tlsSecret: monitor-etcd-tls}
-  # with client certificates, or {user: monitor, passwordSecret: monitor-login}. docs/operations.md#access-control
+  # with client certificates, or {user: monitor, passwordSecret: monitor-login}. docs/etcd.md#access-control
   # shows how to create such a user.
   etcd: {}
   # A Secret in which each key contains a connection string with the Listen permission. Without it, the lag is unknown.

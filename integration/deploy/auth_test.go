@@ -119,7 +119,7 @@ func TestAuth_IsolatesFleets(t *testing.T) {
 	tool, tenure := program(t, "deploy/etcdctl", ".", "go.etcd.io/etcd/etcdctl/v3"), build(t)
 
 	var documented [][]string
-	text, err := os.ReadFile("../../docs/operations.md")
+	text, err := os.ReadFile("../../docs/etcd.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(text), "\n## Access control\n")
 	require.True(t, found)

@@ -200,7 +200,7 @@ func TestEtcd_FormsClusterWithTLS(t *testing.T) {
 }
 
 // An etcd node that is killed while it waits for gRPC streams or transfers leadership causes an election
-// (docs/operations.md).
+// (docs/etcd.md).
 func TestEtcd_HasTimeToShutDown(t *testing.T) {
 	all := manifests(t)
 	at := slices.IndexFunc(all, func(o object) bool { return o.Kind == "StatefulSet" && o.Metadata.Name == "etcd" })

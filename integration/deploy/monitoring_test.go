@@ -206,7 +206,7 @@ func TestDashboard_ShowsHealthyValuesInGreen(t *testing.T) {
 	}
 }
 
-// documented matches a row of the table of metrics in docs/operations.md.
+// documented matches a row of the table of metrics in docs/reference.md.
 var documented = regexp.MustCompile("(?m)^\\| `(tenure_[a-z_]+)` \\| ([^|]*) \\|([^|]*)\\|")
 
 // The dashboard, the alerts and the documentation use exactly the metrics that exist.
@@ -248,13 +248,18 @@ func TestMetrics_MatchDashboardAlertsAndDocs(t *testing.T) {
 		}
 	}
 
-	text, err = os.ReadFile("../../docs/operations.md")
-	require.NoError(t, err)
+	const docs = "https://github.com/tenure-go/tenure/blob/main/docs/"
 	for _, rule := range rules {
 		page, anchor, _ := strings.Cut(rule.Annotations["runbook_url"], "#")
-		require.Equal(t, "https://github.com/tenure-go/tenure/blob/main/docs/operations.md", page, rule.Alert)
-		require.Regexp(t, "(?mi)^## "+strings.ReplaceAll(anchor, "-", " ")+`\??$`, string(text), rule.Alert)
+		require.Contains(t, []string{docs + "operations.md", docs + "etcd.md"}, page, rule.Alert)
+
+		runbook, err := os.ReadFile("../../docs/" + strings.TrimPrefix(page, docs))
+		require.NoError(t, err)
+		require.Regexp(t, "(?mi)^## "+strings.ReplaceAll(anchor, "-", " ")+`\??$`, string(runbook), rule.Alert)
 	}
+
+	text, err = os.ReadFile("../../docs/reference.md")
+	require.NoError(t, err)
 	var inDocs []string
 	for _, line := range documented.FindAllStringSubmatch(string(text), -1) {
 		inDocs = append(inDocs, line[1])
@@ -281,5 +286,5 @@ func TestMetrics_MatchDashboardAlertsAndDocs(t *testing.T) {
 	}
 	slices.Sort(names)
 	slices.Sort(inDocs)
-	require.Equal(t, names, inDocs, "docs/operations.md lists all metrics")
+	require.Equal(t, names, inDocs, "docs/reference.md lists all metrics")
 }

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/operations.md describes the metrics, and what to do about each alert.
+# Alert rules for Prometheus. docs/reference.md describes the metrics, and each runbook_url what to do.
 #
 # Fleets in different namespaces may use the same group name, so rules that aggregate across members keep the namespace.
 groups:
@@ -151,7 +151,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#compact-etcd
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/etcd.md#compact-etcd
           summary: "etcd is not compacting its history and will reach its quota in {{ $value | humanizeDuration }}"
           description: >-
             Start etcd with --auto-compaction-retention. If it is new and has this flag, the alert resolves after its first
@@ -165,7 +165,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#compact-etcd
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/etcd.md#compact-etcd
           summary: "etcd will reach its quota in {{ $value | humanizeDuration }}"
           description: It will then reject writes from all clients. Compact it now, and run tenure doctor.
       - alert: TenureGroupWithoutPlanner
