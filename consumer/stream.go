@@ -84,7 +84,7 @@ func (p Page[T]) end() tenure.Position {
 }
 
 // Stream is a source of partitioned events. Package eventhubs implements it, and so does [Poll]. Its methods are called
-// concurrently. Its positions must follow the rules at [Event].Position. Package balancertest checks an implementation.
+// concurrently. Its positions must follow the rules at [Event].Position. Package consumertest checks an implementation.
 //
 // It has no optional methods. So a wrapper that embeds a stream, for example to trace Open, keeps all that it can do.
 type Stream[T any] interface {
