@@ -116,6 +116,20 @@ linters:
             - github.com/tenure-go/tenure/internal
             - go.uber.org/zap
             - golang.org/x/sync
+        tenuretest: # the only library that links the server
+          list-mode: strict
+          files: ["**/consumer/tenuretest/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/tenure-go/tenure$
+            - github.com/tenure-go/tenure/balancer
+            - github.com/tenure-go/tenure/internal
+            - github.com/tenure-go/tenure/lease
+            - go.etcd.io/etcd/api/v3
+            - go.etcd.io/etcd/client/v3
+            - go.etcd.io/etcd/server/v3/embed
+            - go.uber.org/zap
+            - google.golang.org/grpc
         plan:
           list-mode: strict
           files: ["**/balancer/internal/plan/*.go", "!$test"]

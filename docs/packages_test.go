@@ -27,9 +27,9 @@ type layer struct {
 func layers() []layer {
 	return []layer{
 		{"The command", []string{"cmd/"}},
-		{"Event Hubs, Postgres, operators, probes and tests", []string{
-			"consumer/eventhubs", "consumer/exactlyonce", "balancer/health", "balancer/balancertest",
-			"consumer/consumertest",
+		{"For the tests of programs", []string{"balancer/balancertest", "consumer/consumertest", "consumer/tenuretest"}},
+		{"Event Hubs, Postgres, operators and probes", []string{
+			"consumer/eventhubs", "consumer/exactlyonce", "balancer/health",
 			"internal/hubclient", "internal/hubclient/amqpcompat", "internal/edit",
 		}},
 		{"Events and jobs", []string{

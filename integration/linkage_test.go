@@ -92,6 +92,29 @@ func TestLinkage_LibrariesExcludeEtcdServer(t *testing.T) {
 	require.Contains(t, unwanted(deps(module+"/cmd/tenure")), "go.etcd.io/etcd/server/v3/embed")
 }
 
+// A test links the server only if it imports package tenuretest, and never links this repository's own test tools.
+func TestLinkage_OnlyTenuretestLinksEtcdServer(t *testing.T) {
+	t.Parallel()
+
+	// List what each package outside the command, the examples and the tests depends on.
+	const module = "github.com/tenure-go/tenure"
+	out, err := testkit.CommandContext(t.Context(), "go", "list", "-f", "{{.ImportPath}} {{.Deps}}",
+		"..", "../lease/...", "../etcdstore/...", "../balancer/...", "../consumer/...", "../internal/...").Output()
+	require.NoError(t, err)
+
+	var withServer []string
+	for line := range strings.Lines(string(out)) {
+		name, deps, _ := strings.Cut(line, " ")
+		require.NotContains(t, deps, module+"/integration", name)
+		require.NotContains(t, deps, "github.com/stretchr/testify", name)
+		if strings.Contains(deps, "go.etcd.io/etcd/server") {
+			withServer = append(withServer, name)
+		}
+	}
+
+	require.Equal(t, []string{module + "/consumer/tenuretest"}, withServer)
+}
+
 // Releases of azblob after 1.8.0 import Apache Arrow, which adds a tenth to the code that the command compiles.
 func TestLinkage_CommandExcludesArrow(t *testing.T) {
 	t.Parallel()

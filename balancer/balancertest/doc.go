@@ -16,4 +16,5 @@
 //
 // The handler receives a regular [balancer.Partition], whose contexts, marks and checkpoints run the same code as on a
 // member. The functions of consumers and jobs need no harness: call them directly.
+// To test a whole program with several replicas, see [github.com/tenure-go/tenure/consumer/tenuretest].
 package balancertest

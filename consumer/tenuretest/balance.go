@@ -1,0 +1,88 @@
+package tenuretest
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// WaitBalanced waits until a group has that many members, they own all its partitions, and their shares differ by at
+// most one partition. It returns the partitions of each member in byte order, by owner ID. Their handlers may not have
+// started yet.
+//
+// It fails the test after [Options].Timeout, or as soon as a replica has failed, and shows who owns what. A group
+// with paused or finished partitions never becomes balanced in this sense, and neither does one whose shares are meant
+// to differ, as with weights.
+func (e *Etcd) WaitBalanced(group tenure.Group, members int) (shares map[string][]string) {
+	e.tb.Helper()
+
+	store, err := groups.Open(e.observer, e.options.Prefix, zap.NewNop())
+	e.check("open the store", err)
+	defer store.Close()
+
+	opening, cancel := context.WithTimeout(context.Background(), e.options.Timeout)
+	defer cancel()
+
+	directory, err := balancer.OpenDirectory(opening, e.observer, group, nil)
+	e.check("read the owners", err)
+	defer directory.Close()
+
+	records := store.NewReader(group)
+	action := fmt.Sprintf("wait until group %v under %s is balanced among %d members", group, e.keys.Prefix, members)
+	e.await(action, func(ctx context.Context) error {
+		if _, err := records.Read(ctx); err != nil {
+			return err
+		}
+
+		var others []string
+		shares, others = sharesOf(records.Snapshot, directory)
+		controls := records.Controls
+		if len(shares) == members && len(others) == 0 && areEven(shares, len(controls.Partitions)) {
+			return nil
+		}
+
+		return fmt.Errorf("members and their partitions: %q\nnot owned by a member: %q\npaused: %q\nfinished: %q",
+			shares, others, slices.Sorted(maps.Keys(controls.Paused)), slices.Sorted(maps.Keys(controls.Finished)))
+	})
+
+	return shares
+}
+
+// sharesOf returns the partitions of each member, and those that no member owns.
+func sharesOf(snapshot *groups.Snapshot, directory *balancer.Directory) (shares map[string][]string, others []string) {
+	shares = make(map[string][]string)
+	for id := range snapshot.Members {
+		shares[id] = nil
+	}
+
+	for _, partition := range snapshot.Controls.Partitions {
+		owner, _ := directory.Owner(partition)
+		if _, isMember := shares[owner.ID]; isMember {
+			shares[owner.ID] = append(shares[owner.ID], partition)
+		} else {
+			others = append(others, partition)
+		}
+	}
+
+	return shares, others
+}
+
+// areEven reports whether each share is the average, rounded up or down.
+func areEven(shares map[string][]string, partitions int) bool {
+	for _, share := range shares {
+		least := partitions / len(shares)
+		if len(share) < least || len(share) > least+1 {
+			return false
+		}
+	}
+
+	// The first member joins before it writes the list of partitions.
+	return partitions > 0
+}
