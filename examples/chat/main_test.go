@@ -20,14 +20,15 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/balancertest"
+	"github.com/tenure-go/tenure/consumer/tenuretest"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // asServer is the variable that makes the test's binary run the program.
@@ -38,7 +39,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	etcdtest.Main(m)
+	goleak.VerifyTestMain(m)
 }
 
 // timeout bounds every wait in the test.
@@ -53,7 +54,7 @@ type message struct {
 // service is the servers, and the clients behind a load balancer.
 type service struct {
 	t         *testing.T
-	prefix    string // unique, so that a repeated test starts with new rooms
+	etcd      *tenuretest.Etcd
 	processes map[string]*child.Process
 
 	mu        sync.Mutex
@@ -101,9 +102,7 @@ func (s *service) await(what string, holds func() bool) {
 func (s *service) start(name string) {
 	s.t.Helper()
 	command := testkit.Command(os.Args[0], name, "0")
-	command.Env = []string{
-		asServer + "=yes", "TENURE_ENDPOINTS=" + strings.Join(etcdtest.Shared(), ","), "TENURE_PREFIX=" + s.prefix,
-	}
+	command.Env = []string{asServer + "=yes", "TENURE_ENDPOINTS=" + s.etcd.Endpoint()}
 	stdout, err := command.StdoutPipe()
 	require.NoError(s.t, err)
 	stderr, err := command.StderrPipe()
@@ -240,7 +239,7 @@ func (s *service) numbersOf(messages *[]message) map[string][]int {
 func TestChat_KeepsGuaranteesThroughHandoversAndCrashes(t *testing.T) {
 	s := &service{
 		t: t, processes: make(map[string]*child.Process), changed: make(chan struct{}), addresses: make(map[string]string),
-		prefix: fmt.Sprint("/chat/", rand.Uint64()),
+		etcd: tenuretest.Start(t, nil),
 	}
 	servers := []string{"a", "b", "c"}
 
@@ -313,8 +312,8 @@ func TestForward_RetriesOnlyMessagesWithoutEffect(t *testing.T) {
 	}))
 	defer owner.Close()
 
-	etcd := etcdtest.NewClient(t, etcdtest.Shared())
-	group := harness.Group(t)
+	etcd := tenuretest.Start(t, nil).Client()
+	group := tenure.NewGroup("rooms", "chat")
 	store, err := etcdstore.New(t.Context(), etcd, nil)
 	require.NoError(t, err)
 	defer func() { _ = store.Close(t.Context()) }()

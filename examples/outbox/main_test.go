@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,9 +17,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/consumer/tenuretest"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
@@ -47,8 +46,7 @@ func newFleet(t *testing.T) *fleet {
 	return &fleet{t: t, server: server, pool: pool, env: []string{
 		asConsumer + "=yes",
 		"DATABASE_URL=" + server.URL("postgres"),
-		"TENURE_ENDPOINTS=" + strings.Join(etcdtest.Shared(), ","),
-		fmt.Sprint("TENURE_PREFIX=/outbox/", rand.Uint64()),
+		"TENURE_ENDPOINTS=" + tenuretest.Start(t, nil).Endpoint(),
 		"TENURE_TTL=3s",
 	}}
 }

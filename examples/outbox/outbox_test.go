@@ -14,13 +14,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/consumertest"
 	"github.com/tenure-go/tenure/integration/testkit"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
@@ -32,7 +32,8 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	etcdtest.Main(m)
+	testkit.RaiseParallelism()
+	goleak.VerifyTestMain(m)
 }
 
 // newDatabase starts a Postgres that has the example's tables.

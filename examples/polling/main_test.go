@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -15,10 +14,11 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
 
+	"github.com/tenure-go/tenure/consumer/tenuretest"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // asExample is the environment variable that makes the test binary run the example.
@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	etcdtest.Main(m)
+	goleak.VerifyTestMain(m)
 }
 
 func TestFollow_DeployInsidePageRepeatsNothing(t *testing.T) {
@@ -123,8 +123,7 @@ func newFleet(t *testing.T, pages map[string]contactPage) *fleet {
 	f.env = []string{
 		asExample + "=yes",
 		"CRM_URL=" + server.URL,
-		"TENURE_ENDPOINTS=" + strings.Join(etcdtest.Shared(), ","),
-		"TENURE_PREFIX=/" + testkit.UniqueName(t),
+		"TENURE_ENDPOINTS=" + tenuretest.Start(t, nil).Endpoint(),
 		"TENURE_TTL=60s",
 	}
 	return f
