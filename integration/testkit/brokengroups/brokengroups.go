@@ -1,4 +1,6 @@
 // Package brokengroups provides groups with known problems. Every screen must name the cause and the next step.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package brokengroups
 
 import (

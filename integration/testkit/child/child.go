@@ -1,4 +1,6 @@
 // Package child runs child processes for tests and reads their output.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package child
 
 import (

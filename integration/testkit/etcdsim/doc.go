@@ -24,4 +24,7 @@
 // "no leader" errors. Requests wait for a leader instead.
 //
 // The store conformance tests run against both etcdsim and an embedded etcd, to show that the two behave alike.
+//
+// It is for Tenure's own tests, and is not a supported API. Programs are tested with package
+// [github.com/tenure-go/tenure/consumer/tenuretest].
 package etcdsim

@@ -1,5 +1,7 @@
 // Package faultproxy simulates network faults between clients and one address: silence, delays, low bandwidth, resets,
 // refused connections, and late delivery.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package faultproxy
 
 import (

@@ -1,4 +1,6 @@
 // Package groupstest gives tests access to all records of a group, through packages etcdstore and groups.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package groupstest
 
 import (

@@ -1,4 +1,6 @@
 // Package harness provides helpers for store tests.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package harness
 
 import (

@@ -1,4 +1,6 @@
 // Package jsondocs compares docs/json.md with the types that the command encodes.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package jsondocs
 
 import (

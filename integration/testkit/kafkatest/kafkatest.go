@@ -1,4 +1,6 @@
 // Package kafkatest starts Apache Kafka for tests. It installs the broker from Maven Central on first use.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package kafkatest
 
 import (

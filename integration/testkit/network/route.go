@@ -1,4 +1,6 @@
 // Package network puts a faulty network between a store and etcd, and counts the requests that arrive.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package network
 
 import (

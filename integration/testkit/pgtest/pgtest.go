@@ -1,4 +1,6 @@
 // Package pgtest starts Postgres servers for tests.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package pgtest
 
 import (

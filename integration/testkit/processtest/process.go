@@ -1,5 +1,7 @@
 // Package processtest simulates processes that use a store. Each has its own client and lease, so tests can kill one,
 // or revoke its lease, without affecting the others.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package processtest
 
 import (

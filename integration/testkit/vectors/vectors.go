@@ -1,4 +1,6 @@
 // Package vectors reads docs/wire-format-vectors.json, the test vectors that implementations in all languages share.
+//
+// It is for Tenure's own tests, and is not a supported API.
 package vectors
 
 import (
