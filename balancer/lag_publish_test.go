@@ -73,7 +73,7 @@ func TestPublishLags_FigureEndsWithItsOwnership(t *testing.T) {
 		// The member's record still has both figures when one partition has moved.
 		f.start("b", idleHandler)
 		moved := *f.awaitBalanced(2)
-		require.Len(t, moved.Consumptions["a"].Lags, 2)
+		require.Len(t, moved.LagReports["a"].Lags, 2)
 		require.Len(t, moved.Lags(), 1)
 
 		// Nor would the figure count if the partition had come back.

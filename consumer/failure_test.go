@@ -76,7 +76,7 @@ func TestRetries_BackoffRestartsForEachEvent(t *testing.T) {
 		require.Equal(t, upTo(2000, bad...), w.handled())
 		require.EqualValues(t, 3*len(bad), tries.Load())
 		require.Equal(t, bad, w.skipped())
-		require.Contains(t, string(w.Value(keyOf("aside", "0/50"))), "damaged picture")
+		require.Contains(t, string(w.Value(keyOf("skipped", "0/50"))), "damaged picture")
 		require.InDelta(t, len(bad), p.counter(t, "tenure_events_missed_total", "skipped"), 0)
 	})
 }

@@ -221,7 +221,7 @@ func TestStartAfter_NoticesTruncationOfRegrownStream(t *testing.T) {
 
 		// Starting after the snapshot would omit the new events 10 to 50.
 		require.Empty(t, w.handled())
-		require.Contains(t, string(w.Value(keyOf("condition", "0"))), "sequence number 9 or earlier")
+		require.Contains(t, string(w.Value(keyOf("report/failure", "0"))), "sequence number 9 or earlier")
 
 		// The operator restores an older snapshot.
 		last.Store(5)

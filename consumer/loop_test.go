@@ -343,10 +343,10 @@ func TestLoop_ReportsForgottenEvent(t *testing.T) {
 		ack(events[1:]...)
 		pass(15 * time.Second)
 		require.Len(t, w.logged(message), 1)
-		require.Contains(t, string(w.Value(keyOf("condition", "0"))), "acknowledge")
+		require.Contains(t, string(w.Value(keyOf("report/failure", "0"))), "acknowledge")
 
 		events[0].Ack()
-		w.await("the report ends", func() bool { return w.Value(keyOf("condition", "0")) == nil })
+		w.await("the report ends", func() bool { return w.Value(keyOf("report/failure", "0")) == nil })
 	})
 }
 
@@ -357,10 +357,10 @@ func TestLoop_ReportsHandlerThatStopsReceiving(t *testing.T) {
 		// The destination is down, and the handler's queue is full.
 		call.receive(10)
 		pass(15 * time.Second)
-		require.Contains(t, string(w.Value(keyOf("condition", "0"))), "receive the events")
+		require.Contains(t, string(w.Value(keyOf("report/failure", "0"))), "receive the events")
 
 		call.receive(90)
-		w.await("the report ends", func() bool { return w.Value(keyOf("condition", "0")) == nil })
+		w.await("the report ends", func() bool { return w.Value(keyOf("report/failure", "0")) == nil })
 	})
 }
 

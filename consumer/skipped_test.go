@@ -111,7 +111,7 @@ func TestSkipped_ManyRecordsOfOneBatch(t *testing.T) {
 		w.rewrite(-1)
 
 		w.dial = append(w.dial, intercept(func(txn *etcdserverpb.TxnRequest) error {
-			assert.LessOrEqual(t, strings.Count(txn.String(), "/aside/"), 128)
+			assert.LessOrEqual(t, strings.Count(txn.String(), "/skipped/"), 128)
 			return nil
 		}))
 		w.start(backlog(events), consumer.Batch(events, time.Second, w.record), options{})
@@ -142,7 +142,7 @@ func intercept(check func(txn *etcdserverpb.TxnRequest) error) func(*clientv3.Co
 func (w *world) rejectSkipRecords() (accepts *atomic.Bool) {
 	accepts = new(atomic.Bool)
 	w.dial = append(w.dial, intercept(func(txn *etcdserverpb.TxnRequest) error {
-		if !accepts.Load() && strings.Contains(txn.String(), "/aside/") {
+		if !accepts.Load() && strings.Contains(txn.String(), "/skipped/") {
 			return rpctypes.ErrGRPCRequestTooLarge
 		}
 		return nil

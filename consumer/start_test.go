@@ -318,7 +318,7 @@ func TestBounds_GiveNoLagForOffset(t *testing.T) {
 		pass(time.Minute)
 		seen := w.snapshot(w.operator())
 		require.NotEmpty(t, seen.Ownerships["0"].OwnerID)
-		require.Empty(t, seen.Consumptions["p1"].Lags)
+		require.Empty(t, seen.LagReports["p1"].Lags)
 	})
 }
 

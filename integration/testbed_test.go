@@ -387,7 +387,7 @@ func (w *testbed) checkIdle() (found checker.Violations) {
 func (w *testbed) changesWhileIdle() []checker.Change {
 	w.t.Helper()
 	// Members would delete the records of failures when the handlers have worked for a while.
-	w.deleteRecords("condition/")
+	w.deleteRecords("report/failure/")
 	revision := func() int64 {
 		now, err := w.client.Get(w.t.Context(), w.prefix)
 		require.NoError(w.t, err)

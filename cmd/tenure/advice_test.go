@@ -306,7 +306,7 @@ func recordCases() map[string]func(*situation) {
 	return map[string]func(*situation){
 		"long error": func(s *situation) {
 			s.put("ownership/0", `{"owner_id":"a"}`)
-			s.put("condition/0", `{"owner_id":"a","count":7,"error":"exit status 1\nno database"}`)
+			s.put("report/failure/0", `{"owner_id":"a","count":7,"error":"exit status 1\nno database"}`)
 			require.Contains(s.t, s.follow(showGroup, "tenure partition show"), "no database")
 		},
 		"removed partitions with awkward IDs": func(s *situation) {
@@ -348,7 +348,7 @@ func recordCases() map[string]func(*situation) {
 		},
 		"skipped event, and more problems than fit": func(s *situation) {
 			s.put("checkpoint/0", `{"sequence_number":812}`)
-			s.put("aside/0/812", `{"error":"damaged picture"}`)
+			s.put("skipped/0/812", `{"error":"damaged picture"}`)
 			for i := range 6 {
 				s.records.put(fmt.Sprintf("/tenure/v1/local/stopped/%d/checkpoint/0", i), `{"sequence_number":1}`)
 			}

@@ -268,7 +268,7 @@ func TestUndo_NothingChangesIfOutputFails(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.put(ordersCheckpoints+"0", `{"sequence_number":41,"retries":"42,due=2100-01-01T00:00:00Z"}`)
-	s.put("/tenure/v1/local/shop/orders/aside/0/7", `{"error":"no database"}`)
+	s.put("/tenure/v1/local/shop/orders/skipped/0/7", `{"error":"no database"}`)
 
 	before := s.recordsOf("local/shop/orders")
 	diskIsFull := writerFunc(func([]byte) (int, error) { return 0, io.ErrShortWrite })
@@ -353,11 +353,11 @@ func TestGroupDelete_ListsWhatImportCannotRestore(t *testing.T) {
 	s := see(t)
 	s.put(ordersCheckpoints+"0", `{"sequence_number":41}`)
 	s.put("/tenure/v1/local/shop/orders/control/pause/0", `{"reason":"poisoned"}`)
-	s.put("/tenure/v1/local/shop/orders/aside/0/7", `{"error":"no database"}`)
+	s.put("/tenure/v1/local/shop/orders/skipped/0/7", `{"error":"no database"}`)
 
 	r := s.succeed("group delete shop/orders")
 
-	r.require(t, exitOK, `control/pause/0: {"reason":"poisoned"}`, `aside/0/7: {"error":"no database"}`)
+	r.require(t, exitOK, `control/pause/0: {"reason":"poisoned"}`, `skipped/0/7: {"error":"no database"}`)
 	require.NotContains(t, r.stderr, "checkpoint/0")
 }
 
@@ -365,7 +365,7 @@ func TestEventForget_NeedsAllAndPrintsRecords(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.put(ordersCheckpoints+"0", `{"sequence_number":41}`)
-	s.put("/tenure/v1/local/shop/orders/aside/0/7", `{"offset":70,"error":"no database"}`)
+	s.put("/tenure/v1/local/shop/orders/skipped/0/7", `{"offset":70,"error":"no database"}`)
 
 	s.command("event", "forget", "shop/orders").require(t, exitUsage, "--all")
 	s.command("event", "forget", "shop/orders", "0", "--all").require(t, exitUsage, "--all")

@@ -257,7 +257,7 @@ func (s *survey) requireOnlyInErrorFields() {
 		for _, event := range response.Events {
 			key, value := string(event.Kv.Key), event.Kv.Value
 			if key == last {
-				require.ElementsMatch(s.t, []string{"aside", "attempts", "condition", "finished", "member"},
+				require.ElementsMatch(s.t, []string{"skipped", "attempts", "failure", "finished", "member"},
 					slices.Collect(maps.Keys(kinds)))
 				return
 			}
@@ -270,7 +270,8 @@ func (s *survey) requireOnlyInErrorFields() {
 				isConfidential := name == "error" || name == "check_error" || name == "key"
 				require.True(s.t, isConfidential || !strings.Contains(string(field), marker), "%s: %s", key, value)
 			}
-			kinds[strings.Split(strings.Replace(key, "/control/", "/", 1), "/")[6]] = true
+			short := strings.NewReplacer("/control/", "/", "/report/", "/").Replace(key)
+			kinds[strings.Split(short, "/")[6]] = true
 		}
 	}
 	s.t.Fatal("the watch has ended")

@@ -64,7 +64,7 @@ func see(t *testing.T) *seen {
 	s.put(group+"assignment/pod-2", `{"partitions":["0","1","2"]}`)
 	s.put(group+"assignment/pod-10", `{"partitions":[]}`)
 	s.put(group+"control/finished/5", `{}`)
-	s.put(group+"condition/0", `{"owner_id":"pod-2","count":7,"error":"no database","since":"`+
+	s.put(group+"report/failure/0", `{"owner_id":"pod-2","count":7,"error":"no database","since":"`+
 		ago(oneDay)+`"}`)
 	s.put(group+"checkpoint/0", `{"sequence_number":41,"offset":8589934592,"owner_id":"pod-2","last_modified_time":"`+
 		ago(oneDay)+`","arrivals":12000}`)
@@ -85,7 +85,7 @@ func (s *seen) put(key, value string) {
 	s.t.Helper()
 	lease := clientv3.LeaseID(0)
 	kind := path.Base(path.Dir(key))
-	leased := []string{"ownership", "member", "grace", "planner", "condition", "consumption", "processor"}
+	leased := []string{"ownership", "member", "grace", "planner", "failure", "lag", "processor"}
 	if slices.Contains(leased, kind) {
 		lease = s.lease
 	}

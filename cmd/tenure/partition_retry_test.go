@@ -96,7 +96,7 @@ func (s *seen) startFailing() (restarted <-chan struct{}) {
 		s.t.Cleanup(background.Start(s.t.Context(), func(ctx context.Context) { _ = member.Run(ctx) }))
 	}
 
-	require.Eventually(s.t, func() bool { return s.stored("/tenure/v1/local/shop/orders/condition/0") != "" },
+	require.Eventually(s.t, func() bool { return s.stored("/tenure/v1/local/shop/orders/report/failure/0") != "" },
 		harness.Timeout, 10*time.Millisecond)
 
 	return third
@@ -137,11 +137,11 @@ func TestPartitionRetry_FailsUnlessHandlerRestarts(t *testing.T) {
 
 	// The handler of partition 0 ignores its canceled context, so its owner cannot start another.
 	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","overdue":["0"]}`)
-	s.put(billingKeys+"condition/0", `{"owner_id":"pod-2","count":7,"seconds":60}`)
+	s.put(billingKeys+"report/failure/0", `{"owner_id":"pod-2","count":7,"seconds":60}`)
 	s.operate("partition retry orders/billing 0").require(t, exitFailure, "cannot restart", "Restart pod-2.")
 
 	// Now it only fails, but its owner does not claim the partition again.
-	s.put(billingKeys+"condition/0", `{"owner_id":"pod-2","count":7}`)
+	s.put(billingKeys+"report/failure/0", `{"owner_id":"pod-2","count":7}`)
 	s.operate("partition retry orders/billing 0 --timeout 1ms").require(t, exitFailure, "still retrying: 0")
 
 	// Partition 4 has a delayed event, but is paused.

@@ -25,7 +25,7 @@ func (s *seen) putIdleGroup() {
 	s.put(group+"assignment/a", all)
 	s.put(group+"member/a", `{"owner_id":"a"}`)
 	s.put(group+"planner/current", `{"owner_id":"a"}`)
-	s.put(group+"condition/3", `{"owner_id":"a","count":7,"error":"no database"}`)
+	s.put(group+"report/failure/3", `{"owner_id":"a","count":7,"error":"no database"}`)
 
 	hourAgo := ago(time.Hour)
 	var lags []string
@@ -34,7 +34,7 @@ func (s *seen) putIdleGroup() {
 		lags = append(lags, fmt.Sprintf(`"%d":{"events":%d,"owned_since":%q}`, id, lag, hourAgo))
 	}
 
-	s.put(group+"consumption/a", `{"lags":{`+strings.Join(lags, ",")+`}}`)
+	s.put(group+"report/lag/a", `{"lags":{`+strings.Join(lags, ",")+`}}`)
 
 	// The history of this checkpoint shows that the other records are old.
 	for _, at := range []string{hourAgo, ago(0)} {

@@ -298,7 +298,7 @@ func TestExactlyOnce_HoldsUnderChaos(t *testing.T) {
 	records, err := etcd.Client(t).Get(t.Context(), "/", clientv3.WithPrefix())
 	require.NoError(t, err)
 	for _, record := range records.Kvs {
-		require.NotContains(t, string(record.Key), "/aside/", "%s", record.Value)
+		require.NotContains(t, string(record.Key), "/skipped/", "%s", record.Value)
 	}
 
 	t.Logf("%d events, %d rows, %d COMMITs: %d answers were lost, %d were lost, %d came late; %d rows in tenure_events",

@@ -147,7 +147,7 @@ func consumeWith[Tx any](
 	options.OnEvent = func(e balancer.Event) {
 		isCallError := e.Kind == balancer.EventFailed && e.Reason == "retrying"
 		if class, _ := retry.ClassOf(e.Err); isCallError && class != retry.Transient {
-			_, _ = etcd.Put(ctx, "/job/aside/"+e.Partition, e.Err.Error())
+			_, _ = etcd.Put(ctx, "/job/skipped/"+e.Partition, e.Err.Error())
 		}
 	}
 

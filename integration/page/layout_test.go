@@ -42,9 +42,9 @@ func TestPage_LaysOutFleetOfPods(t *testing.T) {
 	pods.own("1", second, "", "it was unowned")
 	pods.put("ownership/2", map[string]any{"owner_id": "2f1c3a90-1111-4222-8333-444455556666", "host": "web-3"})
 	b.Shows("#groups", "1 SDK client")
-	pods.put("condition/1", map[string]any{"owner_id": second, "count": 3, "since": time.Now()})
+	pods.put("report/failure/1", map[string]any{"owner_id": second, "count": 3, "since": time.Now()})
 	b.Shows("#groups .problem", "1 failing")
-	pods.remove("condition/1")
+	pods.remove("report/failure/1")
 	b.Await(`!document.querySelector("#groups").innerText.includes("failing")`)
 
 	b.Look(1280, 860, false)

@@ -31,7 +31,7 @@ func TestPictures(t *testing.T) {
 	newFakeGroup(t, client, "shop.servicebus.windows.net/archive/nightly").checkpoint("0", 7)
 	failing := newFakeGroup(t, client, "shop.servicebus.windows.net/orders/warehouse-replenishment")
 	failing.fill(8, 2)
-	failing.put("condition/3", map[string]any{"owner_id": owner(1), "count": 3})
+	failing.put("report/failure/3", map[string]any{"owner_id": owner(1), "count": 3})
 	job := newFakeGroup(t, client, "local/invoices/2026-05")
 	parts := []string{"at", "be", "ch", "de", "dk", "es", "fr", "it", "nl", "pl", "se", "uk"}
 	job.put("control/kind", map[string]any{"kind": "job"})
@@ -75,9 +75,9 @@ func TestPictures(t *testing.T) {
 				f.own(id, "billing-4", "billing-0", "to balance")
 			}
 		case 16:
-			f.put("condition/14", map[string]any{"owner_id": owner(2), "count": 3, "since": time.Now()})
+			f.put("report/failure/14", map[string]any{"owner_id": owner(2), "count": 3, "since": time.Now()})
 		case 24:
-			f.remove("condition/14")
+			f.remove("report/failure/14")
 		case 28:
 			for i := 1; i < 32; i += 4 {
 				if i != 5 && i != 25 {

@@ -187,7 +187,7 @@ func TestPage_OrdersAndWrapsGroupList(t *testing.T) {
 	idle.checkpoint("0", 7)
 	failing := newFakeGroup(t, f.client, "shop.servicebus.windows.net/orders/warehouse-replenishment")
 	failing.fill(8, 2)
-	failing.put("condition/3", map[string]any{"owner_id": owner(1), "count": 3})
+	failing.put("report/failure/3", map[string]any{"owner_id": owner(1), "count": 3})
 	failing.member("billing-0", "ip-10-0-0-7.eu-central-1.compute.internal", "2026.12.23-3f9ab21c4d5e6f708192")
 	b.Shows("#groups tbody tr:first-child.problem", "warehouse-replenishment")
 	b.Shows("#groups tbody tr:last-child:not(.problem)", "not running")
@@ -259,7 +259,7 @@ func TestPage_KeyboardNavigation(t *testing.T) {
 // A large group fits on a phone in both color schemes, with its problems first.
 func TestPage_LargeGroupFitsPhone(t *testing.T) {
 	f, b, _, _ := start(t, 1000)
-	f.put("condition/999", map[string]any{"owner_id": owner(3), "count": 3})
+	f.put("report/failure/999", map[string]any{"owner_id": owner(3), "count": 3})
 	b.Shows("#groups .problem", "1 failing")
 	b.Run(`location.hash = "#/`+group+`"`, nil)
 	b.Shows("#sums", "1,000 of 1,000")
@@ -317,14 +317,14 @@ func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 
 	// The secret is in all places where members write errors.
 	const secret = "boom of customer 7"
-	f.put("condition/2", map[string]any{
+	f.put("report/failure/2", map[string]any{
 		"owner_id": owner(0), "count": 7, "error": secret + "\n" + secret, "since": time.Now(),
 	})
 	f.put("member/"+owner(1), map[string]any{
 		"owner_id": owner(1), "instance": owner(1), "health": "unsteady", "check_error": secret,
 	})
 	f.put("control/finished/3", map[string]any{"failed": true, "error": secret})
-	f.put("condition/1", secret) // is corrupt
+	f.put("report/failure/1", secret) // is corrupt
 	f.remove("ownership/3")
 	url, _ := monitor(t, etcd.Endpoints())
 	public, _ := monitor(t, etcd.Endpoints(), "--public-errors")

@@ -616,7 +616,7 @@ func (m *member) onSkip(ctx context.Context, one delivered, _ error) error {
 
 // hasSkipRecord reports whether there is the record of a skip that has the event's number and generation.
 func (l *eventLog) hasSkipRecord(e *event) bool {
-	value := l.p.group.records[fmt.Sprintf("aside/%s/%d", l.p.id, e.number)]
+	value := l.p.group.records[fmt.Sprintf("skipped/%s/%d", l.p.id, e.number)]
 	if value == "" {
 		return false
 	}
@@ -648,10 +648,10 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 			l.onlyReadyOwnersSetBlocked(wasBlocked)
 		}
 
-	case kind == "condition" && after != "":
+	case strings.HasPrefix(key, "report/failure/") && after != "":
 		l.namedEventsHaveFailedAlone()
 
-	case kind == "aside" && after == "":
+	case kind == "skipped" && after == "":
 		l.skipRecordsStay(key, decode[groups.SkippedEvent](before))
 
 	case key == "control/pause/"+p.id && decode[groups.Control](after).Failed:

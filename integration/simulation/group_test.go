@@ -177,8 +177,8 @@ func (g *group) follow(events []*clientv3.Event) {
 		before[i] = g.records[key]
 		g.records[key] = value
 
-		// All readers ignore the copy of a condition that has no lease. The planner may never learn of it.
-		isIgnored := strings.HasPrefix(key, "condition/") && e.Kv.Lease == 0
+		// All readers ignore the copy of a failure that has no lease. The planner may never learn of it.
+		isIgnored := strings.HasPrefix(key, "report/failure/") && e.Kv.Lease == 0
 		if value == "" || isIgnored {
 			delete(g.records, key)
 		}
@@ -217,7 +217,8 @@ func (g *group) recordChanged(kv *mvccpb.KeyValue, before string) {
 	}
 
 	for _, prefix := range []string{
-		"ownership/", "checkpoint/", "condition/", "aside/", "control/pause/", "control/finished/", "control/attempts/",
+		"ownership/", "checkpoint/", "report/failure/", "skipped/", "control/pause/", "control/finished/",
+		"control/attempts/",
 	} {
 		rest, isOfKind := strings.CutPrefix(key, prefix)
 		id, _, _ := strings.Cut(rest, "/")
@@ -367,7 +368,7 @@ func (p *partition) isFinished() bool { return p.group.hasControl(groups.Finishe
 
 // condition returns what the partition's owner reports about its failures.
 func (p *partition) condition() groups.Failure {
-	return decode[groups.Failure](p.group.records["condition/"+p.id])
+	return decode[groups.Failure](p.group.records["report/failure/"+p.id])
 }
 
 // isOwnedBy reports whether m owns the partition, and works on it.
@@ -458,5 +459,5 @@ func (g *group) String() string {
 	}
 
 	return fmt.Sprintf("%s: %s; records: %v", g.id.Stream, strings.Join(members, "; "),
-		g.keys("condition/", "control/pause/", "control/pin/", "control/drain/", "control/cordon/", "control/attempts/"))
+		g.keys("report/failure/", "control/pause/", "control/pin/", "control/drain/", "control/cordon/", "control/attempts/"))
 }

@@ -306,7 +306,7 @@ func (l *eventLog) failuresAreReported() {
 	w, r := l.world(), l.currentRun()
 	isFailing := len(r.failing) > 0 && r.failuresInARow > 0 && r.succeededAt < w.now()-tick
 	isFailing = isFailing || (r.loop != nil && r.loop.failedAt > 0)
-	if w.persists(r, time.Minute, isFailing && l.p.group.records["condition/"+l.p.id] == "") {
+	if w.persists(r, time.Minute, isFailing && l.p.group.records["report/failure/"+l.p.id] == "") {
 		w.violatedf(l.p, "%v reports nothing", l.p.owner)
 	}
 }

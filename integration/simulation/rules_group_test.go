@@ -457,8 +457,8 @@ func (g *group) membersStayAlive() {
 // A partition that works again stops reporting a failure.
 func (g *group) failuresAreCleared() {
 	for _, p := range g.partitions {
-		if !g.w.eventually(patience, func() bool { return g.records["condition/"+p.id] == "" || p.isStuck() }) {
-			g.w.violatedf(p, "it still reports %s", g.records["condition/"+p.id])
+		if !g.w.eventually(patience, func() bool { return g.records["report/failure/"+p.id] == "" || p.isStuck() }) {
+			g.w.violatedf(p, "it still reports %s", g.records["report/failure/"+p.id])
 		}
 	}
 }
@@ -529,7 +529,7 @@ func (g *group) membersStateKind() {
 
 // When all members have left, no record that belongs to one remains.
 func (g *group) noRecordOutlivesItsMember() {
-	left := g.keys("ownership/", "member/", "planner/", "grace/", "condition/", "consumption/")
+	left := g.keys("ownership/", "member/", "planner/", "grace/", "report/failure/", "report/lag/")
 	if len(left) > 0 && !g.w.scenario.has("lose leases") {
 		g.w.violatedf(nil, "%v remain", left)
 	}

@@ -102,7 +102,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 
 	// If a partition has moved by the time that the request arrives, we would overwrite the next owner's record.
 	for _, f := range failures {
-		key := s.Keys.Key(group, record.KindCondition, f.PartitionID)
+		key := s.Keys.Key(group, record.KindFailure, f.PartitionID)
 		conds = append(conds, txn.Cond{
 			If:   []clientv3.Cmp{onLease(s.Keys.Key(group, record.KindOwnership, f.PartitionID), term.ID())},
 			Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(f)), clientv3.WithLease(term.ID()))},
@@ -111,7 +111,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 
 	// If the next owner has already published its own failure, we would delete that.
 	for _, id := range cleared {
-		key := s.Keys.Key(group, record.KindCondition, id)
+		key := s.Keys.Key(group, record.KindFailure, id)
 		conds = append(conds, txn.Cond{
 			If:   []clientv3.Cmp{onLease(key, term.ID())},
 			Then: []clientv3.Op{clientv3.OpDelete(key)},
@@ -128,7 +128,7 @@ func (s *Store) inheritSince(ctx context.Context, group tenure.Group, failures [
 	var read []*Failure
 	for i := range failures {
 		if f := &failures[i]; !f.Replaces {
-			key := s.Keys.Key(group, record.KindCondition, f.PartitionID)
+			key := s.Keys.Key(group, record.KindFailure, f.PartitionID)
 			reads = append(reads, txn.Cond{Then: []clientv3.Op{clientv3.OpGet(key)}})
 			read = append(read, f)
 		}

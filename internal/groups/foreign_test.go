@@ -22,19 +22,19 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 	t.Parallel()
 	const expiring = `{"set_at":"2026-03-01T12:00:00Z","expires_at":"2026-03-01T13:00:00Z"}`
 	foreign := map[string]string{
-		"settings":             "on",
-		"aside/0/first":        `{"error":"x"}`,
-		"assignment/notes":     `{"colour":"blue"}`,
-		"checkpoint/0.bak":     "41",
-		"condition/weather":    `{"colour":"blue"}`,
-		"control/banner/x":     expiring,
-		"control/consumer/x/y": "{}",
-		"control/exclude/0":    "{}",
-		"control/finished/0/x": `{"failed":true}`,
-		"grace/period":         `{"days":3}`,
-		"member/list":          `{"owner_id":"ann"}`,
-		"ownership/team":       "billing",
-		"planner/notes":        `{"owner_id":"ann"}`,
+		"settings":               "on",
+		"skipped/0/first":        `{"error":"x"}`,
+		"assignment/notes":       `{"colour":"blue"}`,
+		"checkpoint/0.bak":       "41",
+		"report/failure/weather": `{"colour":"blue"}`,
+		"control/banner/x":       expiring,
+		"control/consumer/x/y":   "{}",
+		"control/exclude/0":      "{}",
+		"control/finished/0/x":   `{"failed":true}`,
+		"grace/period":           `{"days":3}`,
+		"member/list":            `{"owner_id":"ann"}`,
+		"ownership/team":         "billing",
+		"planner/notes":          `{"owner_id":"ann"}`,
 
 		// Consumer groups of a fleet whose prefix has one more segment.
 		"control/member/a": `{"owner_id":"a"}`,
@@ -43,11 +43,11 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 		foreign["billing/checkpoint/"+strconv.Itoa(i)] = `{"sequence_number":1}`
 	}
 	records := map[string]string{
-		"aside/0/7":          `{"error":"x"}`,
+		"skipped/0/7":        `{"error":"x"}`,
 		"assignment/a":       `{"partitions":["0"]}`,
 		"checkpoint/0":       `{"sequence_number":1}`,
 		"checkpoint/1":       `{"sequence_number":1}`,
-		"condition/0":        `{"owner_id":"a","count":2}`,
+		"report/failure/0":   `{"owner_id":"a","count":2}`,
 		"control/changes":    `{"write_id":"x"}`,
 		"control/consumer/x": "{}",
 		"control/finished/0": `{"failed":true}`,
@@ -106,7 +106,7 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 	_, err = reader.Read(ctx)
 	require.NoError(t, err)
 	reader.RepairLeases(ctx)
-	unleased := []string{"condition/0", "control/consumer/x", "grace/a", "member/a", "ownership/0", "planner/current"}
+	unleased := []string{"report/failure/0", "control/consumer/x", "grace/a", "member/a", "ownership/0", "planner/current"}
 	requireDeleted(unleased...)
 	requireLogged(unleased...)
 

@@ -67,13 +67,13 @@ func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOpt
 	m := newMirror(s.Keys, group)
 	m.all[group] = newRecords(s.Keys, group)
 
-	// Kinds are sorted, see record.Kind. Those that change constantly come before the controls.
-	from := s.Keys.Key(group, record.KindControl, "")
+	from, to := s.Keys.MembershipRange(group)
 	if options != nil && options.Checkpoints {
 		from = s.Keys.Group(group)
+		to = clientv3.GetPrefixRangeEnd(from)
 	}
 
-	return m, s.follow(ctx, m, from, clientv3.GetPrefixRangeEnd(s.Keys.Group(group)))
+	return m, s.follow(ctx, m, from, to)
 }
 
 // follow keeps a mirror of a range of keys up to date. It returns once the mirror has read them.

@@ -43,6 +43,8 @@ func TestKeys_ParseDistinguishesUnknownKind(t *testing.T) {
 	k := Keys{Prefix: DefaultPrefix}
 	_, _, _, err := k.Parse("/tenure/v1/ns/hub/cg/lock/0/1")
 	require.ErrorIs(t, err, ErrUnknownKind)
+	_, _, _, err = k.Parse("/tenure/v1/ns/hub/cg/report/weather/0")
+	require.ErrorIs(t, err, ErrUnknownKind)
 	_, _, _, err = k.Parse("/tenure/v1/ns/hub/cg/ownership/0/1")
 	require.Error(t, err)
 	require.NotErrorIs(t, err, ErrUnknownKind)
@@ -112,7 +114,7 @@ func FuzzKeyRoundTrip(f *testing.F) {
 			return
 		}
 		k := Keys{Prefix: DefaultPrefix}
-		for _, kd := range []Kind{KindCheckpoint, KindMember, KindOwnership, KindGrace} {
+		for _, kd := range []Kind{KindCheckpoint, KindMember, KindOwnership, KindGrace, KindFailure, KindLag} {
 			parsed, parsedKind, parsedName, err := k.Parse(k.Key(g, kd, name))
 			require.NoError(t, err)
 			require.Equal(t, g, parsed)

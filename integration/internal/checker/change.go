@@ -14,7 +14,7 @@ import (
 const (
 	Assignment = "assignment"
 	Checkpoint = "checkpoint"
-	Failure    = "condition"
+	Failure    = "failure" // after "report/"
 	Ownership  = "ownership"
 )
 
@@ -59,7 +59,7 @@ func changeOf(event *clientv3.Event) Change {
 		return c
 	}
 	c.Kind = parts[len(parts)-2]
-	c.Group = strings.Join(parts[:len(parts)-2], "/") + "/"
+	c.Group = strings.TrimSuffix(strings.Join(parts[:len(parts)-2], "/"), "/report") + "/"
 	c.Partition, _ = url.PathUnescape(parts[len(parts)-1])
 	return c
 }

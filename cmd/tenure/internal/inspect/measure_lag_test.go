@@ -21,7 +21,7 @@ func TestMeasure_HasNoTotalWhileAnyLagIsUnknown(t *testing.T) {
 // With --source, the stream's lag replaces the published one, which may be 30 s old.
 func TestMeasure_ReplacesPublishedLag(t *testing.T) {
 	s := groupOwnedBy("a", "a")
-	s.Consumptions = map[string]groups.Consumption{"a": {Lags: map[string]groups.Lag{"0": {}, "1": {Events: 5}}}}
+	s.LagReports = map[string]groups.LagReport{"a": {Lags: map[string]groups.Lag{"0": {}, "1": {Events: 5}}}}
 
 	// Only partition 1 has a recent checkpoint.
 	s.Checkpoints = map[string]tenure.Checkpoint{"1": {OwnerID: "a"}}

@@ -12,8 +12,8 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-// Consumption is what a member has measured about its partitions. It is attached to the member's lease.
-type Consumption struct {
+// LagReport is what a member has measured about its partitions. It is attached to the member's lease.
+type LagReport struct {
 	Lags map[string]Lag `json:"lags"` // by partition
 }
 
@@ -26,8 +26,8 @@ type Lag struct {
 	OwnedSince time.Time `json:"owned_since"`
 }
 
-func decodeConsumption(value []byte) (Consumption, error) {
-	return record.DecodeWith[Consumption]("lags", value)
+func decodeLagReport(value []byte) (LagReport, error) {
+	return record.DecodeWith[LagReport]("lags", value)
 }
 
 // Lags returns the lags that the current owners have published, by partition. The snapshot must include checkpoints.
@@ -36,7 +36,7 @@ func (s *Snapshot) Lags() map[string]*int64 {
 	for id, o := range s.Ownerships {
 		// A member keeps a partition in its record for up to 30 s after it has released it, and may even own it again by
 		// then. That figure belongs to the earlier ownership.
-		lag, found := s.Consumptions[o.OwnerID].Lags[id]
+		lag, found := s.LagReports[o.OwnerID].Lags[id]
 		if found && lag.OwnedSince.Equal(o.Since) && lag.Events >= 0 {
 			lags[id] = &lag.Events
 		}
@@ -80,13 +80,13 @@ func (s *Store) SetLags(ctx context.Context, group tenure.Group, ownerID string,
 	}
 
 	// We compare with etcd and not with our last write, because the record may have expired with an earlier lease.
-	key := s.Keys.Key(group, record.KindConsumption, ownerID)
+	key := s.Keys.Key(group, record.KindLag, ownerID)
 	found, err := s.Txn.Record(ctx, key)
 	if err != nil {
 		return err
 	}
 
-	value := string(record.Encode(Consumption{Lags: lags}))
+	value := string(record.Encode(LagReport{Lags: lags}))
 	isStored := string(found.GetValue()) == value && clientv3.LeaseID(found.GetLease()) == term.ID()
 	hasNothingToSay := found.GetModRevision() == 0 && len(lags) == 0
 	if isStored || hasNothingToSay {
