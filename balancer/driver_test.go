@@ -15,10 +15,10 @@ import (
 )
 
 // startClient starts a member for a client that retries its own work, and returns the runs of its handler.
-func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <-chan driver.Run) {
+func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <-chan *driver.Run) {
 	f.t.Helper()
-	runs := make(chan driver.Run, 10)
-	m := f.make(id, Fixed(f.ids...), nil, append(change, handleWith(func(ctx context.Context, run driver.Run) error {
+	runs := make(chan *driver.Run, 10)
+	m := f.make(id, Fixed(f.ids...), nil, append(change, handleWith(func(ctx context.Context, run *driver.Run) error {
 		runs <- run
 		return idleHandler(ctx, nil)
 	}))...)
@@ -28,7 +28,7 @@ func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <
 }
 
 // handleWith replaces a member's handler with a driver's.
-func handleWith(handle func(context.Context, driver.Run) error) func(*Options) {
+func handleWith(handle func(context.Context, *driver.Run) error) func(*Options) {
 	return func(o *Options) { o.Driver.Handle = handle }
 }
 
@@ -42,7 +42,7 @@ func TestDriver_StoresLedgerUntilReset(t *testing.T) {
 		progress := driver.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday")}
 		progress.State.Ledger = "v41"
 		a, runs := f.startClient("a")
-		(<-runs).MarkFunc(func() driver.Progress { return progress })
+		(<-runs).Mark(func() driver.Progress { return progress })
 		a.leave()
 		_, runs = f.startClient("b")
 		start, err := (<-runs).Start()
@@ -101,7 +101,9 @@ func TestDriver_PublishesBlockingEvent(t *testing.T) {
 		r.Report(driver.FailureReport{Failures: 2, Err: errBroken, Event: tenure.At(11)})
 		awaitEvent(11)
 		r.Abort(tenure.ErrCheckpointConflict)
-		(<-runs).MarkFunc(progressAt(11))
+		next := <-runs
+		next.Mark(progressAt(11))
+		next.Succeeded()
 		succeeded := time.Now()
 		awaitNone()
 		require.Less(t, time.Since(succeeded), 2*m.timing.worksAfter)
@@ -113,11 +115,11 @@ func TestDriver_RetryingClientIsNotReady(t *testing.T) {
 		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
 		r := <-runs
 		r.Report(driver.FailureReport{Failures: 1, Err: errBroken})
-		require.NoError(t, r.CheckpointFunc(progressAt(1)), "as for a skipped event")
+		require.NoError(t, r.Store(progressAt(1)), "as for a skipped event")
 		f.start("b", idleHandler)
 		<-time.After(time.Minute)
 		require.ErrorIs(t, a.Ready(), errBroken)
-		require.NoError(t, r.Owned().Err(), "the client applies the stall limit")
+		require.NoError(t, r.Owned.Err(), "the client applies the stall limit")
 		require.Equal(t, 1, owners(f.mirror.Snapshot())["a"])
 	})
 }
@@ -127,7 +129,7 @@ func TestDriver_CheckpointIsOverdueWithoutSpace(t *testing.T) {
 		_, runs := f.startClient("a")
 		r := <-runs
 		f.simulated.SetNoSpace(true)
-		r.MarkFunc(progressAt(1))
+		r.Mark(progressAt(1))
 		require.False(t, r.CheckpointOverdue())
 		<-time.After(11 * time.Second)
 		require.True(t, r.CheckpointOverdue())
@@ -142,10 +144,10 @@ func TestDriver_NoMarkFollowsFailedCheckpoint(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		_, runs := f.startClient("a", func(o *Options) { o.CheckpointInterval = 1000 * time.Hour })
 		r := <-runs
-		r.MarkFunc(progressAt(7))
+		r.Mark(progressAt(7))
 		never := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version("/missing"), ">", 0)}, nil, nil)
-		require.ErrorIs(t, r.CheckpointFunc(progressAt(7), never), tenure.ErrCompareFailed)
-		require.Error(t, r.Owned().Err())
+		require.ErrorIs(t, r.Store(progressAt(7), never), tenure.ErrCompareFailed)
+		require.Error(t, r.Owned.Err())
 		start, err := (<-runs).Start()
 		require.NoError(t, err)
 		require.Zero(t, start)
@@ -158,10 +160,10 @@ func TestDriver_FinishDuringOutage(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		client, link := f.simulated.Client()
 		runs := 0
-		m := f.makeWith(client, "a", Fixed(f.ids...), nil, handleWith(func(_ context.Context, run driver.Run) error {
+		m := f.makeWith(client, "a", Fixed(f.ids...), nil, handleWith(func(_ context.Context, run *driver.Run) error {
 			runs++
 			link.Cut(etcdsim.ToServer)
-			run.MarkFunc(progressAt(7))
+			run.Mark(progressAt(7))
 			run.Finish()
 			return nil
 		}))

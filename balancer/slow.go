@@ -127,7 +127,7 @@ func (all *slowCalls) oldest() (oldest driver.Timed, took time.Duration) {
 	return oldest, took
 }
 
-// Time implements [driver.Run]. The loop must not call end, which posts to it.
+// Time implements [driver.Health]. The loop must not call end, which posts to it.
 func (r *handlerRun) Time(call driver.Timed) (end func()) {
 	var entry driver.Timed
 	set := func(latest driver.Timed, took time.Duration) {

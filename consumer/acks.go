@@ -208,7 +208,7 @@ func (d *delivery[T]) acknowledge(change func(*ackWindow)) {
 	// A later event alone is no success. If it were, a handler that always fails on the oldest one would be restarted
 	// without a backoff, and would repeat the others each time.
 	if hasAdvanced {
-		d.run.MarkFunc(d.progressFunc)
+		d.markSuccess()
 	}
 }
 
@@ -295,6 +295,6 @@ func (d *delivery[T]) awaitAcks() {
 
 	// The last acknowledgement may not have reached the member yet. Without any, there may be no position to store.
 	if !d.safeProgress().IsZero() {
-		d.run.Amend(d.progressFunc)
+		d.markChange()
 	}
 }

@@ -184,7 +184,7 @@ func (d *delivery[T]) abortStalled(call *schedule.Call[Event[T]]) {
 
 	// The member ignores marks after an abort, but stores earlier ones. In the other order, the stall would not reach
 	// the checkpoint, and an event that always hangs would never be skipped.
-	d.run.Amend(d.progressFunc)
+	d.markChange()
 	d.run.Abort(errIgnoresDeadline)
 }
 
@@ -222,7 +222,7 @@ func (d *delivery[T]) succeeded(call *schedule.Call[Event[T]]) *schedule.Call[Ev
 	d.mu.Unlock()
 
 	signal(d.roomFreed)
-	d.run.MarkFunc(d.progressFunc)
+	d.markSuccess()
 
 	return next
 }

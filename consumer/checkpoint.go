@@ -47,6 +47,21 @@ const (
 	taskExclusive           // no call may start until it returns
 )
 
+// markSuccess has the progress after a success stored in the background.
+func (d *delivery[T]) markSuccess() {
+	d.run.Mark(d.progressFunc)
+	d.run.Succeeded()
+}
+
+// markChange has any other change stored in the background, such as a failed attempt.
+func (d *delivery[T]) markChange() {
+	// If the machine was suspended for longer than the lease, a call may look as if it had failed or stalled. Err reads
+	// the trust clock and then cancels the context, so that the member ignores the mark.
+	_ = d.owned.Err()
+
+	d.run.Mark(d.progressFunc)
+}
+
 // safeProgress returns the progress that is safe to checkpoint now. It is the function of each mark.
 func (d *delivery[T]) safeProgress() driver.Progress {
 	at, covers := d.capture(func() {})
@@ -207,18 +222,23 @@ func (d *delivery[T]) save() error {
 		return nil
 	}
 
-	return d.checkpoint(func() {})
+	return d.write(func() {}, d.run.Flush)
 }
 
 // checkpoint writes a checkpoint and ops in one transaction. It calls prepare under d.mu, while no other checkpoint is
 // being written. After an error, the member writes no more checkpoints for this ownership.
 func (d *delivery[T]) checkpoint(prepare func(), ops ...clientv3.Op) error {
+	return d.write(prepare, func(at func() driver.Progress) error { return d.run.Store(at, ops...) })
+}
+
+// write passes the progress after prepare to send, and records what is then stored.
+func (d *delivery[T]) write(prepare func(), send func(at func() driver.Progress) error) error {
 	var at driver.Progress
 	var covers int
-	err := d.run.Save(func() driver.Progress {
+	err := send(func() driver.Progress {
 		at, covers = d.capture(prepare)
 		return at
-	}, ops...)
+	})
 	if err != nil {
 		return fmt.Errorf("write a checkpoint: %w", err)
 	}

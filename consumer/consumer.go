@@ -123,7 +123,7 @@ func New[T any](etcd *clientv3.Client, stream Stream[T], handler Handler[T], opt
 		return nil, err
 	}
 
-	drive.Handle = func(ctx context.Context, run driver.Run) error { return own(ctx, c, stream, handler, run) }
+	drive.Handle = func(ctx context.Context, run *driver.Run) error { return own(ctx, c, stream, handler, run) }
 	c.options.Driver = drive
 
 	member, err := balancer.New(etcd, c.source.Group, nil, nil, &c.options.Options)

@@ -37,7 +37,7 @@ type delivery[T any] struct {
 	consumer  *Consumer
 	options   *Options
 	partition *Partition
-	run       driver.Run
+	run       *driver.Run
 	log       *zap.Logger
 	owned     context.Context // for calls of the handler; a drain does not cancel it
 	stopping  context.Context // canceled with owned, and by a drain
@@ -255,10 +255,10 @@ func (d *delivery[T]) step() (wait time.Duration, isClosed bool) {
 	wait = d.nextWait(now, seen)
 	d.mu.Unlock()
 
-	// Tell the member. Mark would count as a success, but a position that advances without a call says nothing about
-	// whether the handler works.
+	// Tell the member. This is no success: a position that advances without a call says nothing about whether the
+	// handler works.
 	if hasAdvancedWithoutCall || isBlockedChanged {
-		d.run.Amend(d.progressFunc)
+		d.markChange()
 	}
 
 	if !seen.stallsAt.IsZero() && !now.Before(seen.stallsAt) {

@@ -84,11 +84,11 @@ func (d *delivery[T]) callFailed(call *schedule.Call[Event[T]], cause error) err
 	d.end(call)
 
 	// The next owner must know of a requested delay, and of an attempt that counts towards SkipAfter. Other failures make
-	// no difference to it. Amend stores the change like a mark, but is not a success: with Mark, a member whose calls all
-	// fail would count as working.
+	// no difference to it. The change must not count as a success, or a member whose calls all fail would count as
+	// working.
 	bringsSkipCloser := attempts > 0 && attempts < d.options.SkipAfter
 	if delay > 0 || bringsSkipCloser {
-		d.run.Amend(d.progressFunc)
+		d.markChange()
 	}
 
 	return nil
@@ -226,14 +226,14 @@ func (d *delivery[T]) permitSkip(event Event[T], cause error) (skips int, reject
 
 // storeSkip writes a checkpoint that covers a skipped event, and the event's record in the same transaction.
 func (d *delivery[T]) storeSkip(at tenure.Position, cause error, inARow int, cover func()) error {
-	putRecord := d.run.Records().PutSkipped(groups.SkippedEvent{
+	putRecord := d.run.Records.PutSkipped(groups.SkippedEvent{
 		Group:          d.partition.Group,
 		PartitionID:    d.partition.ID,
 		SequenceNumber: at.SequenceNumber(),
 		Offset:         record.Offset(at.Offset()),
 		Stream:         at.Generation(),
 		Error:          cause.Error(),
-		OwnerID:        d.run.Ownership().OwnerID,
+		OwnerID:        d.run.Ownership.OwnerID,
 		Time:           time.Now(),
 	})
 

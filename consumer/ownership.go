@@ -22,7 +22,7 @@ type ownership[T any] struct {
 	stream    Stream[T]
 	handler   Handler[T]
 	partition *Partition
-	run       driver.Run
+	run       *driver.Run
 	log       *zap.Logger
 	receiver  *Receiver[T] // nil unless the handler is a [Loop]
 
@@ -39,7 +39,7 @@ type ownership[T any] struct {
 }
 
 // own is the member's handler. It delivers the events after the checkpoint that the claim has read.
-func own[T any](ctx context.Context, c *Consumer, stream Stream[T], handler Handler[T], run driver.Run) error {
+func own[T any](ctx context.Context, c *Consumer, stream Stream[T], handler Handler[T], run *driver.Run) error {
 	stored, err := run.Start()
 	if err != nil {
 		return err
@@ -48,22 +48,22 @@ func own[T any](ctx context.Context, c *Consumer, stream Stream[T], handler Hand
 	c.owning.Add(1)
 	defer c.owning.Add(-1)
 
-	log := run.Log().With(zap.String("partition", run.ID()))
+	log := run.Log.With(zap.String("partition", run.ID))
 	o := &ownership[T]{
 		consumer: c,
 		stream:   stream,
 		handler:  handler,
 		partition: &Partition{
 			Group:        c.source.Group,
-			ID:           run.ID(),
-			FencingToken: run.FencingToken(),
+			ID:           run.ID,
+			FencingToken: run.FencingToken,
 			consumer:     c,
 			run:          run,
 			log:          log,
 		},
 		run:      run,
 		log:      log,
-		owned:    run.Owned(),
+		owned:    run.Owned,
 		stopping: ctx,
 		pausing:  make(chan struct{}, 1),
 	}

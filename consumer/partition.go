@@ -24,7 +24,7 @@ type Partition struct {
 
 	// These are nil unless a consumer has created the partition.
 	consumer *Consumer
-	run      driver.Run
+	run      *driver.Run
 	log      *zap.Logger
 }
 
@@ -73,6 +73,6 @@ func (p *Partition) FailConsumer(err error) {
 // After a suspended machine resumes, their timers would do so up to 0.4 s too late.
 func (p *Partition) checkTrust() {
 	if p.run != nil {
-		_ = p.run.Owned().Err()
+		_ = p.run.Owned.Err()
 	}
 }

@@ -75,7 +75,7 @@ func (o *ownership[T]) pauseIfNeeded(cause error) bool {
 
 	// A drain does not cancel the request, because the next owner might not see what this one has seen. It fails only if
 	// the ownership is lost, or if etcd rejects it. Then cause fails the partition like any other error.
-	if err := o.run.Records().PauseOwned(o.owned, o.run.Ownership(), control); err != nil {
+	if err := o.run.Records.PauseOwned(o.owned, o.run.Ownership, control); err != nil {
 		loglimit.Off(o.log).Error("pausing the partition failed", zap.String("reason", reason), zap.Error(err))
 		return true
 	}
@@ -111,6 +111,6 @@ func (o *ownership[T]) awaitPause(stopping context.Context, err error) error {
 
 // isResumed reports whether the pause is known to be gone.
 func (o *ownership[T]) isResumed(ctx context.Context) bool {
-	isPaused, err := o.run.Records().IsPaused(ctx, o.partition.Group, o.partition.ID)
+	isPaused, err := o.run.Records.IsPaused(ctx, o.partition.Group, o.partition.ID)
 	return err == nil && !isPaused
 }

@@ -140,7 +140,7 @@ func (d *delivery[T]) storeStart(from driver.Progress) (err error) {
 	// This is written even without a rewind. If a partition stayed idle without a summary, a restore in that time would
 	// go unnoticed.
 	if from != d.progress.stored {
-		if err := d.run.CheckpointFunc(func() driver.Progress { return from }); err != nil {
+		if err := d.run.Store(func() driver.Progress { return from }); err != nil {
 			return fmt.Errorf("resume after %v: %w", from.Position, err)
 		}
 	}
@@ -193,7 +193,7 @@ func (d *delivery[T]) toRepeat(summaries []ledger.Summary, applied []seqset.Rang
 
 // listSkipped returns the skipped events of the run's generation.
 func (d *delivery[T]) listSkipped() (skipped []seqset.Range, _ error) {
-	all, err := d.run.Records().ListSkippedOf(d.stopping, d.partition.Group, d.partition.ID)
+	all, err := d.run.Records.ListSkippedOf(d.stopping, d.partition.Group, d.partition.ID)
 	if err != nil {
 		return nil, fmt.Errorf("list the skipped events: %w", err)
 	}

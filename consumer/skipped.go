@@ -17,7 +17,7 @@ const maxDeletions = 100
 
 // loadSkipped reads the records of the partition's skipped events. If that fails, it halts the delivery.
 func (d *delivery[T]) loadSkipped() {
-	records, err := d.run.Records().ListSkippedOf(d.stopping, d.partition.Group, d.partition.ID)
+	records, err := d.run.Records.ListSkippedOf(d.stopping, d.partition.Group, d.partition.ID)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -75,8 +75,8 @@ func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records 
 
 	signal(d.roomFreed)
 
-	// Unlike a checkpoint, a mark tells the member that work has succeeded.
-	d.run.MarkFunc(d.progressFunc)
+	// The checkpoint has not told the member that work has succeeded.
+	d.markSuccess()
 	return nil
 }
 
@@ -84,7 +84,7 @@ func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records 
 func (d *delivery[T]) deleteSkipped(records []groups.SkippedEvent, prepare func()) error {
 	deletions := make([]clientv3.Op, len(records))
 	for i, record := range records {
-		deletions[i] = d.run.Records().DeleteSkipped(record)
+		deletions[i] = d.run.Records.DeleteSkipped(record)
 	}
 
 	// If the deletions do not fit in one transaction, the first ones go with checkpoints that do not cover the call yet.

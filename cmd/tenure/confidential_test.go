@@ -50,9 +50,9 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 		"sh", "-c", failingWorker)
 	s.join("error", nil, nil, func(context.Context, *balancer.Partition) error { return planted })
 	s.join("panic", nil, nil, func(context.Context, *balancer.Partition) error { panic(planted) })
-	asConsumer := func(ctx context.Context, run driver.Run) error {
+	asConsumer := func(ctx context.Context, run *driver.Run) error {
 		if start, _ := run.Start(); start.IsZero() {
-			if err := run.CheckpointFunc(func() driver.Progress { return driver.Progress{Position: tenure.At(6)} }); err != nil {
+			if err := run.Store(func() driver.Progress { return driver.Progress{Position: tenure.At(6)} }); err != nil {
 				return err
 			}
 		}

@@ -17,7 +17,7 @@ var errGoexit = errors.New("the handler called runtime.Goexit")
 // call calls the handler once. If ownership ends meanwhile, it returns the cause, whatever the handler returned. The
 // stall limit is left to step, because it differs between handlers.
 func (r *partRun) call(step stepFunc, part Part) (to tenure.Position, done bool, err error) {
-	owned := r.run.Owned()
+	owned := r.run.Owned
 
 	// The call gets the ownership's context, which a drain does not cancel. Its Err also checks the clock, so no call
 	// starts after a pause in which the lease has expired.
@@ -145,7 +145,8 @@ func (r *partRun) succeeded(at tenure.Position) {
 
 	// The lock is still held. Otherwise two concurrent calls could leave one position in r.at, and the other with the
 	// member.
-	r.run.MarkFunc(func() driver.Progress { return driver.Progress{Position: at} })
+	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
+	r.run.Succeeded()
 	r.mu.Unlock()
 
 	r.report(driver.FailureReport{})

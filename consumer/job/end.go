@@ -93,7 +93,7 @@ const endTimeout = 50 * time.Millisecond
 func (r *partRun) endAttempt(begun, ended groups.Attempts) {
 	r.setAttempts(ended)
 	r.job.endings.start(r.part.ID, func(ctx context.Context) {
-		stored, err := r.run.Records().EndAttempt(ctx, r.run.Ownership(), begun, ended)
+		stored, err := r.run.Records.EndAttempt(ctx, r.run.Ownership, begun, ended)
 		if err != nil {
 			r.log.Warn("end of attempt not recorded, it may count as a crash", zap.Error(err))
 		}
@@ -103,7 +103,7 @@ func (r *partRun) endAttempt(begun, ended groups.Attempts) {
 
 	// While the part is owned, wait for the request. If etcd is down, ownership ends first, and the member expects the
 	// handler to return. If the call was only canceled, etcd is likely to respond, so it gets a moment longer.
-	if owned := r.run.Owned(); !r.job.endings.await(owned, r.part.ID) {
+	if owned := r.run.Owned; !r.job.endings.await(owned, r.part.ID) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(owned), endTimeout)
 		defer cancel()
 

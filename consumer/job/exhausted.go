@@ -18,7 +18,7 @@ const maxErrorText = 500
 
 // exhaustedPart is an owned part that has no attempts left.
 type exhaustedPart struct {
-	run       driver.Run
+	run       *driver.Run
 	lastError string
 }
 
@@ -79,7 +79,7 @@ func (j *Job) failExhaustedParts(ctx context.Context) {
 			continue
 		}
 
-		if err := j.recordFailed(ctx, parts); err != nil && parts[0].run.Owned().Err() == nil {
+		if err := j.recordFailed(ctx, parts); err != nil && parts[0].run.Owned.Err() == nil {
 			j.log.Warn("failed parts not recorded (will retry)", zap.Error(err))
 		}
 
@@ -91,10 +91,10 @@ func (j *Job) failExhaustedParts(ctx context.Context) {
 func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 	failed := make([]groups.FailedOwnership, len(parts))
 	for i, part := range parts {
-		failed[i] = groups.FailedOwnership{Ownership: part.run.Ownership(), Control: groups.Control{Error: part.lastError}}
+		failed[i] = groups.FailedOwnership{Ownership: part.run.Ownership, Control: groups.Control{Error: part.lastError}}
 	}
 
-	recorded, err := parts[0].run.Records().RecordFailed(ctx, failed)
+	recorded, err := parts[0].run.Records.RecordFailed(ctx, failed)
 
 	// A blocked log delays its caller, so the mutex must not be held.
 	for _, f := range recorded {
@@ -110,7 +110,7 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 
 		// If the part was released, claimed and exhausted again during the request, its entry is for another ownership, which
 		// is yet to be recorded.
-		if part, isWaiting := j.exhaustedParts[id]; isWaiting && part.run.Ownership().ETag == f.Ownership.ETag {
+		if part, isWaiting := j.exhaustedParts[id]; isWaiting && part.run.Ownership.ETag == f.Ownership.ETag {
 			delete(j.exhaustedParts, id)
 		}
 	}

@@ -159,11 +159,11 @@ func (c *Call) Checkpoint(at tenure.Position) error {
 	}
 
 	// After a crash, a checkpoint that is newer than the attempt counts as progress. If a function stored its starting
-	// position again before each crash, the part would never run out of attempts. Save omits what this ownership has
+	// position again before each crash, the part would never run out of attempts. Flush omits what this ownership has
 	// already written, but does not know what it has started with.
 	r := c.run
 	if r.hasLeftStart() {
-		if err := r.run.Save(r.progress); err != nil {
+		if err := r.run.Flush(r.progress); err != nil {
 			return err
 		}
 	}
@@ -187,12 +187,12 @@ func (r *partRun) checkPosition(at tenure.Position) error {
 	checkpoint := tenure.Checkpoint{
 		Group:       r.part.Group,
 		PartitionID: r.part.ID,
-		OwnerID:     r.run.Ownership().OwnerID,
+		OwnerID:     r.run.Ownership.OwnerID,
 		Position:    at,
 		State:       tenure.CheckpointState{Finished: true, Arrivals: new(int64(math.MaxInt64))},
 	}
 
 	problems := new(validate.Problems)
-	r.run.Records().Keys.CheckCheckpoint(problems.At("at"), checkpoint)
+	r.run.Records.Keys.CheckCheckpoint(problems.At("at"), checkpoint)
 	return problems.Err()
 }

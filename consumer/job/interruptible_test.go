@@ -175,7 +175,7 @@ func TestCall_MarksPreventStall(t *testing.T) {
 func TestCall_ConcurrentMarksAgreeWithMember(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
-			member, ok := call.run.run.(interface{ Last() driver.Progress })
+			member, ok := call.run.run.Checkpoints.(interface{ Last() driver.Progress })
 			for n := int64(0); ok && n < 80_000; n += 8 {
 				var marks sync.WaitGroup
 				for i := range int64(8) {

@@ -23,7 +23,7 @@ import (
 // call, so that it also counts if the process dies.
 type partRun struct {
 	job      *Job
-	run      driver.Run
+	run      *driver.Run
 	part     Part
 	log      *zap.Logger
 	draining context.Context // canceled when no further call should start
@@ -49,7 +49,7 @@ type partRun struct {
 
 // handle is the member's handler. It works on a part until it is done or ctx is canceled. It retries without returning,
 // so failures cause no claims.
-func (j *Job) handle(ctx context.Context, run driver.Run) error {
+func (j *Job) handle(ctx context.Context, run *driver.Run) error {
 	ctx, drain := context.WithCancel(ctx)
 	defer drain()
 
@@ -62,11 +62,11 @@ func (j *Job) handle(ctx context.Context, run driver.Run) error {
 	j.mu.Unlock()
 
 	start, err := run.Start()
-	log := run.Log().With(zap.String("partition", run.ID()))
+	log := run.Log.With(zap.String("partition", run.ID))
 	r := &partRun{
 		job:        j,
 		run:        run,
-		part:       Part{Group: j.group, ID: run.ID(), FencingToken: run.FencingToken(), log: log},
+		part:       Part{Group: j.group, ID: run.ID, FencingToken: run.FencingToken, log: log},
 		log:        log,
 		draining:   ctx,
 		progressed: make(chan struct{}, 1),
@@ -87,7 +87,7 @@ func (j *Job) handle(ctx context.Context, run driver.Run) error {
 		done, err := r.attempt(ctx)
 
 		// If the ownership has ended or the run was aborted, it cannot retry. The member decides what happens next.
-		if cause := context.Cause(run.Owned()); cause != nil && err != nil {
+		if cause := context.Cause(run.Owned); cause != nil && err != nil {
 			return cause
 		}
 
@@ -123,11 +123,11 @@ func (r *partRun) attempt(ctx context.Context) (done bool, _ error) {
 	defer release()
 
 	// If a call is canceled but ignores its context, it would keep its units, and block other parts.
-	defer context.AfterFunc(r.run.Owned(), release)()
+	defer context.AfterFunc(r.run.Owned, release)()
 
 	// The record says that the attempt is running until endAttempt replaces it. If the process dies before that, the next
 	// owner finds it so, and counts a crash.
-	begun, err := r.run.Records().BeginAttempt(r.run.Owned(), r.run.Ownership(), before)
+	begun, err := r.run.Records.BeginAttempt(r.run.Owned, r.run.Ownership, before)
 	switch {
 	case errors.Is(err, tenure.ErrOutcomeUnknown):
 		// The request may have been applied, although no call will start. That must not count as a crash.
@@ -209,10 +209,11 @@ func (r *partRun) steps(ctx context.Context, attempt int) (done bool, _ error) {
 			return false, nil
 		}
 
-		// The step has succeeded, even if it has not moved the cursor.
+		// The step has succeeded, even if it has not moved the cursor. Flush would then send nothing, and the next step
+		// would start without having passed the fence.
 		part.Attempt = 1
 		r.succeeded(to)
-		if err := r.run.CheckpointFunc(r.progress); err != nil {
+		if err := r.run.Store(r.progress); err != nil {
 			r.run.Abort(err)
 			return false, err
 		}

@@ -53,7 +53,7 @@ func (r *partRun) attemptsAfter(before groups.Attempts, err error) groups.Attemp
 	r.mu.Unlock()
 
 	// A call that was canceled by the drain timeout or by the loss of the partition has not failed.
-	isCanceled := r.run.Owned().Err() != nil && !errors.Is(err, balancer.ErrStalled)
+	isCanceled := r.run.Owned.Err() != nil && !errors.Is(err, balancer.ErrStalled)
 	if err == nil || isCanceled {
 		return before
 	}

@@ -69,7 +69,7 @@ func concurrency() []Defect {
 			`delay > 0 || bringsSkipCloser`, `delay < 0 || bringsSkipCloser`,
 		), Finder{consumer, "TestRetries_OutlastProcesses"}},
 		{"A stored attempt counts as progress", delivery("failure.go",
-			`d.run.Amend(d.progressFunc)`, `d.run.MarkFunc(d.progressFunc)`,
+			`d.markChange()`, `d.markSuccess()`,
 		), Finder{consumer, "TestRetries_AreNoProgress"}},
 		{"A rewind forgets the requested delays", delivery("rewind.go",
 			`	// Events that do not fit in the list`, `	from.State.Retries = "" //`,

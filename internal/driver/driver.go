@@ -43,7 +43,7 @@ type Config struct {
 	Partitions func(ctx context.Context, records *groups.Store) ([]string, error)
 
 	// Handle replaces the member's balancer.Handler, and follows the same rules.
-	Handle func(ctx context.Context, run Run) error
+	Handle func(ctx context.Context, run *Run) error
 
 	// HandlesAhead means that the handler skips the events in [Progress].State.Ahead. Otherwise the member removes that
 	// list from the checkpoint before it starts the handler.
@@ -56,7 +56,7 @@ type Config struct {
 	Sparse bool
 
 	// ReportsFailures means that the handler retries its own work. The member then applies no stall limit, and only
-	// a success or [Run.SetExcused] makes it ready.
+	// a success or [Health.SetExcused] makes it ready.
 	ReportsFailures bool
 
 	// Exhausted is nil unless partitions can finish. The member calls it when it owns nothing, the planner has nothing

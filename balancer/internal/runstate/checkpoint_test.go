@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // claimPartition claims a partition in a new etcd.
@@ -66,7 +67,7 @@ func TestMark_IsStoredAfterConcurrentCheckpoints(t *testing.T) {
 	require.NoError(t, run.Checkpoint(tenure.At(5)))
 
 	for range 2 {
-		run.Mark(tenure.At(6))
+		run.MarkPosition(tenure.At(6))
 		run.StoreMark()
 	}
 
@@ -74,4 +75,60 @@ func TestMark_IsStoredAfterConcurrentCheckpoints(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, tenure.At(6), stored[0].Position)
 	require.Equal(t, 3, writes, "the second mark needs no write")
+}
+
+func progressAt(n int64) func() driver.Progress {
+	return func() driver.Progress { return driver.Progress{Position: tenure.At(n)} }
+}
+
+func TestSucceeded_IsSeparateFromWrites(t *testing.T) {
+	t.Parallel()
+	_, claim := claimPartition(t)
+	run := newRun(t.Context(), claim)
+
+	// A driver records failed attempts in each of these ways.
+	run.Mark(progressAt(1))
+	require.NoError(t, run.Flush(progressAt(2)))
+	require.NoError(t, run.Store(progressAt(3)))
+	_, progressed := run.Progress()
+	require.False(t, progressed)
+
+	// Then its work succeeds.
+	run.Succeeded()
+	_, progressed = run.Progress()
+	require.True(t, progressed)
+}
+
+func TestStore_SendsWhatFlushOmits(t *testing.T) {
+	t.Parallel()
+	_, claim := claimPartition(t)
+	var writes int
+	run := newRun(t.Context(), interceptedClaim{Claim: claim, before: func(tenure.Position) { writes++ }})
+
+	// Only the first of two equal flushes is sent.
+	require.NoError(t, run.Flush(progressAt(1)))
+	require.NoError(t, run.Flush(progressAt(1)))
+	require.Equal(t, 1, writes)
+
+	// Store sends the same progress again.
+	require.NoError(t, run.Store(progressAt(1)))
+	require.Equal(t, 2, writes)
+}
+
+func TestStore_DiscardsMarkThatFlushKeeps(t *testing.T) {
+	t.Parallel()
+	_, claim := claimPartition(t)
+	run := newRun(t.Context(), claim)
+
+	// The run ends with a pending mark.
+	run.Mark(progressAt(1))
+	run.Abort(context.Canceled)
+
+	// After a flush has failed, the mark is still to be stored.
+	require.ErrorIs(t, run.Flush(progressAt(1)), context.Canceled)
+	require.True(t, run.HasLast())
+
+	// After Store has failed, it is not.
+	require.ErrorIs(t, run.Store(progressAt(1)), context.Canceled)
+	require.False(t, run.HasLast())
 }

@@ -71,7 +71,7 @@ func (r *Run) FreezeMark() {
 // HasLast reports whether [Run.StoreLast] has anything to write.
 func (r *Run) HasLast() bool { return r.Finished() || r.pendingMark() != nil }
 
-// Last returns the pending mark, or else the stored checkpoint. It may call the function of [Run.MarkFunc].
+// Last returns the pending mark, or else the stored checkpoint. It may call the function of [Run.Mark].
 func (r *Run) Last() driver.Progress {
 	if mark := r.pendingMark(); mark != nil {
 		return mark()

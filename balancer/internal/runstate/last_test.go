@@ -16,7 +16,7 @@ func TestStoreLast_ReleasesAfterTermHasEnded(t *testing.T) {
 
 	term, endTerm := context.WithCancel(t.Context())
 	run := newRun(term, claim)
-	run.Mark(tenure.At(1))
+	run.MarkPosition(tenure.At(1))
 	endTerm()
 
 	require.ErrorIs(t, run.StoreLast(term, true), context.Canceled)
