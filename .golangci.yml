@@ -54,6 +54,7 @@ linters:
             - "**/balancer/internal/*/*.go"
             - "**/internal/driver/stall/*.go"
             - "**/internal/groups/*.go"
+            - "**/internal/groups/admin/*.go"
             - "**/lease/*.go"
             - "**/internal/record/*.go"
             - "**/internal/session/*.go"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // startFailing starts member a, whose handler always returns err, and returns the times of its calls.
@@ -98,11 +99,11 @@ func TestBackoff_EndsWhenOperatorIntervenes(t *testing.T) {
 	for name, intervene := range map[string]func(*testing.T, *fleet){
 		"reset": func(_ *testing.T, f *fleet) { f.takeAway() },
 		"retry": func(t *testing.T, f *fleet) {
-			require.NoError(t, f.observer.DeleteOwnerships(soon(t), f.mirror.Snapshot().Ownerships["0"]))
+			require.NoError(t, admin.DeleteOwnerships(soon(t), f.observer.Store, f.mirror.Snapshot().Ownerships["0"]))
 		},
 		"pause and resume": func(t *testing.T, f *fleet) {
-			require.NoError(t, f.observer.Pause(soon(t), f.mirror.Snapshot(), groups.Control{}, "0"))
-			require.NoError(t, f.observer.Resume(soon(t), f.awaitUnowned(), "0"))
+			require.NoError(t, admin.Pause(soon(t), f.observer.Store, f.mirror.Snapshot(), groups.Control{}, "0"))
+			require.NoError(t, admin.Resume(soon(t), f.observer.Store, f.awaitUnowned(), "0"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -112,7 +113,7 @@ func TestBackoff_EndsWhenOperatorIntervenes(t *testing.T) {
 				calls := f.startFailing(errBroken)
 				f.awaitOwned("a", 1)
 				f.start("b", func(context.Context, *Partition) error { return errBroken }, withoutLog)
-				require.NoError(t, f.observer.SetControl(soon(t), f.group, groups.Cordon, groups.Control{}, "b"))
+				require.NoError(t, admin.SetControl(soon(t), f.observer.Store, f.group, groups.Cordon, groups.Control{}, "b"))
 
 				for range 8 {
 					<-calls

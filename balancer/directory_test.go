@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/network"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -184,7 +185,7 @@ func TestDirectory_KnowsPartitionsUntilRemoval(t *testing.T) {
 		awaitOwner(t, d, "1", "")
 		require.ErrorIs(t, do(), context.DeadlineExceeded)
 
-		require.NoError(t, f.observer.RemovePartitions(soon(t), f.group, []string{"1"}))
+		require.NoError(t, admin.RemovePartitions(soon(t), f.observer.Store, f.group, []string{"1"}))
 		require.ErrorIs(t, do(), ErrUnknownPartition)
 	})
 }

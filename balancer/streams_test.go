@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // Fifty planners compete for their turns on a real etcd. integration/simulation has the other tests of several streams.
@@ -32,7 +33,7 @@ func TestPlanner_FiftyGroupsSettle(t *testing.T) {
 	watched := make(chan error)
 	go func() {
 		all := make(map[tenure.Group]string)
-		watched <- f.observer.WatchGroups(t.Context(), func(changed []*groups.Snapshot) {
+		watched <- admin.WatchGroups(t.Context(), f.observer.Store, func(changed []*groups.Snapshot) {
 			owned := make(map[string]int)
 			for _, s := range changed {
 				all[s.Group] = s.Ownerships["0"].OwnerID

@@ -54,13 +54,11 @@ func checkpointAtEarliest(ctx context.Context, records *groups.Store, group tenu
 		return nil
 	}
 
-	mirror, err := records.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
+	seen, err := records.Read(ctx, group)
 	if err != nil {
 		return fmt.Errorf("read the group: %w", err)
 	}
-	defer mirror.Close()
 
-	seen := mirror.Snapshot()
 	var first []tenure.Checkpoint
 	for _, id := range ids {
 		if _, found := seen.Checkpoints[id]; !found {

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
-	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 func TestHealth_RetryingMemberIsNotReadyAndKeepsPartition(t *testing.T) {
@@ -354,7 +354,7 @@ func TestFailure_BlockingEventIsPublished(t *testing.T) {
 				}
 				return nil
 			}), options{Concurrency: concurrency})
-			mirror, err := w.operator().Watch(w.ctx, group, &groups.WatchOptions{Checkpoints: true})
+			mirror, err := admin.Watch(w.ctx, w.operator(), group, &admin.WatchOptions{Checkpoints: true})
 			require.NoError(t, err)
 			defer mirror.Close()
 			for _, bad := range []int64{5, 10} {

@@ -23,8 +23,9 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
-	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
@@ -298,7 +299,7 @@ func (w *world) operator() *groups.Store {
 
 func (w *world) snapshot(records *groups.Store) *groups.Snapshot {
 	w.t.Helper()
-	mirror, err := records.Watch(w.ctx, group, &groups.WatchOptions{Checkpoints: true})
+	mirror, err := admin.Watch(w.ctx, records, group, &admin.WatchOptions{Checkpoints: true})
 	require.NoError(w.t, err)
 	defer mirror.Close()
 	return mirror.Snapshot()

@@ -15,8 +15,9 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
-	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 )
 
 // fromSnapshot returns a handler that starts after its snapshot, and saves that after each Receive.
@@ -216,7 +217,7 @@ func TestStartAfter_NoticesTruncationOfRegrownStream(t *testing.T) {
 		pass(time.Minute)
 		end.Store(99)
 		w.truncate(9)
-		require.NoError(t, w.operator().RemoveControl(w.ctx, group, groups.Pause, "0"))
+		require.NoError(t, admin.RemoveControl(w.ctx, w.operator(), group, groups.Pause, "0"))
 		pass(time.Minute)
 
 		// Starting after the snapshot would omit the new events 10 to 50.

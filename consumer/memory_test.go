@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // tracker counts the objects that are still in memory.
@@ -78,7 +79,7 @@ func TestMemory_FormerPartitionKeepsNothing(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(w *world, p *process){
 		"released": func(w *world, _ *process) {
-			require.NoError(w.t, w.operator().SetControl(w.ctx, group, groups.Pause, groups.Control{}, "0"))
+			require.NoError(w.t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, groups.Control{}, "0"))
 		},
 		"lost": func(_ *world, p *process) { p.link.Cut(etcdsim.ToServer) },
 	} {
@@ -251,7 +252,7 @@ func heapAfterStart(t *testing.T, events, buffer int64, interval time.Duration) 
 		}
 		operator := w.operator()
 		for _, id := range paused {
-			require.NoError(t, operator.SetControl(w.ctx, group, groups.Pause, groups.Control{}, id))
+			require.NoError(t, admin.SetControl(w.ctx, operator, group, groups.Pause, groups.Control{}, id))
 		}
 		before := testkit.RetainedHeap()
 

@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
@@ -114,7 +115,7 @@ func (w *world) awaitPause() (reason string) {
 
 func (w *world) resume() {
 	w.t.Helper()
-	require.NoError(w.t, w.operator().RemoveControl(w.ctx, group, groups.Pause, "0"))
+	require.NoError(w.t, admin.RemoveControl(w.ctx, w.operator(), group, groups.Pause, "0"))
 }
 
 func TestBounds_DecideStart(t *testing.T) {

@@ -30,7 +30,7 @@ func layers() []layer {
 		{"For the tests of programs", []string{"balancer/balancertest", "consumer/consumertest", "consumer/tenuretest"}},
 		{"Event Hubs, Postgres, operators and probes", []string{
 			"consumer/eventhubs", "consumer/exactlyonce", "balancer/health",
-			"internal/hubclient", "internal/hubclient/amqpcompat", "internal/edit",
+			"internal/hubclient", "internal/hubclient/amqpcompat", "internal/groups/admin", "internal/groups/admin/edit",
 		}},
 		{"Events and jobs", []string{
 			"consumer", "consumer/internal/schedule", "consumer/job", "consumer/internal/admission",

@@ -23,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // fault is a kind of fault. Only one fault per subject is active at a time.
@@ -326,7 +327,7 @@ func operatorActions() []fault {
 				control.OwnerID = name
 			}
 			return nil, target + " " + control.OwnerID + w.attempt(func(ctx context.Context) error {
-				return w.operator.SetControl(ctx, w.group(), kind, control, target)
+				return admin.SetControl(ctx, w.operator.Store, w.group(), kind, control, target)
 			})
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // The folder is empty when the consumers start. They read and share files that appear later.
@@ -165,7 +166,7 @@ func TestConsume_ResumesAfterRemount(t *testing.T) {
 	r := newFileConsumers(t, "--ttl", "10s")
 	store, err := groupstest.New(etcdtest.NewClient(t, r.etcd), nil, nil)
 	require.NoError(t, err)
-	mirror, err := store.Watch(t.Context(), tenure.NewGroup("logs", "all"), nil)
+	mirror, err := admin.Watch(t.Context(), store.Store, tenure.NewGroup("logs", "all"), nil)
 	require.NoError(t, err)
 	defer mirror.Close()
 	awaitReleased := func() {

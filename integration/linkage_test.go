@@ -115,6 +115,23 @@ func TestLinkage_OnlyTenuretestLinksEtcdServer(t *testing.T) {
 	require.Equal(t, []string{module + "/consumer/tenuretest"}, withServer)
 }
 
+// What only operators do with a group is not in a member's program.
+func TestLinkage_MembersExcludeAdmin(t *testing.T) {
+	t.Parallel()
+	const admin = "github.com/tenure-go/tenure/internal/groups/admin"
+	deps := func(packages ...string) string {
+		args := append([]string{"list", "-deps"}, packages...)
+		out, err := testkit.CommandContext(t.Context(), "go", args...).Output()
+		require.NoError(t, err)
+		return string(out)
+	}
+
+	require.NotContains(t, deps("../balancer/...", "../consumer/..."), admin)
+
+	// The command links it, which shows that the path is right.
+	require.Contains(t, deps("../cmd/tenure"), admin+"\n")
+}
+
 // Releases of azblob after 1.8.0 import Apache Arrow, which adds a tenth to the code that the command compiles.
 func TestLinkage_CommandExcludesArrow(t *testing.T) {
 	t.Parallel()

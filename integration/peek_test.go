@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -236,7 +237,7 @@ func TestConsume_TakesOverInSharedGroup(t *testing.T) {
 	require.NoError(t, err)
 	p := s.startConsume("--share-group")
 	require.Eventually(t, func() bool {
-		members, err := store.ListMembers(t.Context(), group)
+		members, err := admin.ListMembers(t.Context(), store.Store, group)
 		return err == nil && len(members) == 2
 	}, awaitTimeout, 20*time.Millisecond)
 	require.NoError(t, presence.Leave(t.Context())) // as when its lease expires

@@ -28,6 +28,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // testbed is a three-node etcd, a group, and callers of the store. All run in separate processes, with proxies on the
@@ -415,10 +416,10 @@ func (w *testbed) removeControls() {
 // tryRemoveControls first removes a control that does not exist. After that, delayed requests of operators have no
 // effect. It then removes the existing ones.
 func (w *testbed) tryRemoveControls(ctx context.Context) error {
-	if err := w.operator.RemoveControl(ctx, w.group(), groups.Cordon, "nobody"); err != nil {
+	if err := admin.RemoveControl(ctx, w.operator.Store, w.group(), groups.Cordon, "nobody"); err != nil {
 		return err
 	}
-	all, err := w.operator.ListGroups(ctx)
+	all, err := admin.ListGroups(ctx, w.operator.Store)
 	for _, g := range all {
 		if g.Group != w.group() {
 			continue
@@ -428,7 +429,7 @@ func (w *testbed) tryRemoveControls(ctx context.Context) error {
 			groups.Pause: g.Controls.Paused,
 		} {
 			if names := slices.Collect(maps.Keys(of)); len(names) > 0 {
-				err = errors.Join(err, w.operator.RemoveControl(ctx, g.Group, kind, names...))
+				err = errors.Join(err, admin.RemoveControl(ctx, w.operator.Store, g.Group, kind, names...))
 			}
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // argument is a positional argument of a command.
@@ -155,7 +156,7 @@ func (a *app) complete(
 	defer cancel()
 
 	_ = a.withReader(ctx, func(store *groups.Store) error {
-		groups, err := store.ListGroups(ctx)
+		groups, err := admin.ListGroups(ctx, store)
 		for _, s := range groups {
 			if len(args) == 0 || sameGroup(args[0], s.Group) {
 				offered = append(offered, next.values(s)...)

@@ -19,8 +19,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
-	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -314,7 +314,7 @@ func (s *groupScope) noteCorrupt(since *groups.Snapshot, ids []string) error {
 	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
 	defer cancel()
 
-	all, err := s.store.ListKeys(bounded, s.group)
+	all, _, err := s.store.ListKeys(bounded, s.group)
 	for _, kv := range all {
 		if unprinted[string(kv.Key)] {
 			s.notef("because of a corrupt record, an import cannot restore %s, which was %q", kv.Key, kv.Value)

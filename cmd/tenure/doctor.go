@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const doctorHelp = `Check etcd and all groups in it, and suggest a fix for each finding.
@@ -51,7 +52,7 @@ func (a *app) doctorCommand() *cobra.Command {
 
 	f.define(command)
 	command.Flags().DurationVar(&ttl, "ttl", 0, "TTL of the fleet's leases"+ttlDefault)
-	command.Flags().DurationVar(&stale, "stale", groups.QuietAfter,
+	command.Flags().DurationVar(&stale, "stale", admin.QuietAfter,
 		"report handlers that write no checkpoint for this long while others do")
 	return command
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -66,7 +67,7 @@ type groupScope struct {
 
 	// Set by follow.
 	bounded context.Context // for etcd requests; expires after readLimit
-	mirror  *groups.Mirror
+	mirror  *admin.Mirror
 	pulse   *monitor.Pulse // logs while the mirror may be stale
 }
 
@@ -124,7 +125,7 @@ func (s *groupScope) follow(work func(*groupScope) error) (err error) {
 	s.bounded, cancel = context.WithTimeout(s.ctx, readLimit)
 	defer cancel()
 
-	if s.mirror, err = s.store.Watch(s.bounded, s.group, &groups.WatchOptions{Checkpoints: true}); err != nil {
+	if s.mirror, err = admin.Watch(s.bounded, s.store, s.group, &admin.WatchOptions{Checkpoints: true}); err != nil {
 		return fmt.Errorf("read the group: %w", err)
 	}
 
@@ -144,7 +145,7 @@ func (s *groupScope) follow(work func(*groupScope) error) (err error) {
 
 // refresh replaces the mirror by one that includes all that the command has written.
 func (s *groupScope) refresh() error {
-	fresh, err := s.store.Watch(s.bounded, s.group, &groups.WatchOptions{Checkpoints: true})
+	fresh, err := admin.Watch(s.bounded, s.store, s.group, &admin.WatchOptions{Checkpoints: true})
 	if err != nil {
 		return fmt.Errorf("read the group: %w", err)
 	}
@@ -174,12 +175,12 @@ func listGroups(ctx context.Context, store *groups.Store) ([]*groups.Snapshot, e
 	bounded, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 
-	all, err := store.ListGroups(bounded)
+	all, err := admin.ListGroups(bounded, store)
 	if err != nil {
 		return nil, fmt.Errorf("list the groups: %w", err)
 	}
 
-	store.Recall(bounded, groups.QuietAfter, all...)
+	admin.Recall(bounded, store, admin.QuietAfter, all...)
 	return all, nil
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const groupHelp = `Show and delete the groups that share an etcd. GROUP is namespace/hub/group, or topic/group in the
@@ -177,7 +178,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 		screen.Count(len(skipped), "skipped event", "skipped events"),
 	}, ", ")
 
-	foreign, err := s.store.ListForeign(s.bounded, s.group)
+	foreign, err := admin.ListForeign(s.bounded, s.store, s.group)
 	if err != nil {
 		return fmt.Errorf("read the group's keys: %w", err)
 	}
@@ -200,8 +201,8 @@ func (s *operation) deleteGroup(dryRun bool) error {
 		return fmt.Errorf("nothing was deleted: %w", err)
 	}
 
-	switch err := s.store.DeleteGroup(s.bounded, snapshot); {
-	case errors.Is(err, groups.ErrGroupInUse):
+	switch err := admin.DeleteGroup(s.bounded, s.store, snapshot); {
+	case errors.Is(err, admin.ErrGroupInUse):
 		return &problem.Error{What: "the group has changed, and was not deleted", Err: err,
 			Do: advice.Run("To see its state:", "tenure group show", s.group.String())}
 	case err != nil:
@@ -215,7 +216,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 
 // noteUnrestorable lists the records that are deleted with a group, and are not in its export. The foreign keys stay.
 func (s *groupScope) noteUnrestorable(snapshot *groups.Snapshot, foreign []string) error {
-	all, err := s.store.ListKeys(s.bounded, s.group)
+	all, _, err := s.store.ListKeys(s.bounded, s.group)
 	if err != nil {
 		return fmt.Errorf("read the group's keys: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const cordonHelp = `Cordon members, so that they are assigned no more partitions. They keep the partitions that they
@@ -54,7 +55,7 @@ func (s *operation) uncordon(members []string) error {
 
 	kinds := []groups.ControlKind{groups.Drain, groups.Cordon}
 	for _, kind := range kinds {
-		if err := s.store.RemoveControl(s.bounded, s.group, kind, members...); err != nil {
+		if err := admin.RemoveControl(s.bounded, s.store, s.group, kind, members...); err != nil {
 			return fmt.Errorf("lift the %s: %w", kind, err)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // operatorFlags are the flags of commands that control members or partitions.
@@ -103,7 +104,7 @@ func (s *operation) control() groups.Control {
 
 // set sets a control on members or partitions.
 func (s *operation) set(kind groups.ControlKind, names []string) error {
-	if err := s.store.SetControl(s.bounded, s.group, kind, s.control(), names...); err != nil {
+	if err := admin.SetControl(s.bounded, s.store, s.group, kind, s.control(), names...); err != nil {
 		return fmt.Errorf("set the %s: %w", kind, err)
 	}
 

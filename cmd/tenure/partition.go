@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const partitionHelp = `Show and control the partitions of a group. Members act on pins and pauses immediately.`
@@ -113,7 +114,7 @@ func (v *view) partition(args []string) error {
 		return err
 	}
 
-	moves, since, err := v.store.ListMoves(v.bounded, v.snapshot.Group, found.ID)
+	moves, since, err := admin.ListMoves(v.bounded, v.store, v.snapshot.Group, found.ID)
 	if err != nil {
 		return fmt.Errorf("read the partition's history: %w", err)
 	}
@@ -149,7 +150,7 @@ func (s *operation) removePartitions(partitions []string) error {
 		return err
 	}
 
-	switch err := s.store.RemovePartitions(s.bounded, s.group, partitions); {
+	switch err := admin.RemovePartitions(s.bounded, s.store, s.group, partitions); {
 	case errors.Is(err, groups.ErrOwned):
 		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("Repeat the command when they are " +
 			"unowned. A member releases them once their handlers have finished, and an SDK client must be stopped.")}
@@ -158,7 +159,7 @@ func (s *operation) removePartitions(partitions []string) error {
 	}
 
 	// Tables show a partition as long as it is paused.
-	if err := s.store.Resume(s.bounded, before, partitions...); err != nil {
+	if err := admin.Resume(s.bounded, s.store, before, partitions...); err != nil {
 		return fmt.Errorf("resume the partitions: %w", err)
 	}
 

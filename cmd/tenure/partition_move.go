@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const pinHelp = `Move partitions to a member, and wait until it owns them, or until a job's parts are done. They stay
@@ -137,7 +138,7 @@ func (s *operation) unpin(partitions []string) error {
 		return err
 	}
 
-	if err := s.store.RemoveControl(s.bounded, s.group, groups.Pin, partitions...); err != nil {
+	if err := admin.RemoveControl(s.bounded, s.store, s.group, groups.Pin, partitions...); err != nil {
 		return fmt.Errorf("lift the pin: %w", err)
 	}
 
@@ -202,7 +203,7 @@ func (s *operation) pause(before *groups.Snapshot, partitions []string) error {
 	idle := slices.DeleteFunc(slices.Clone(pausing), isRunning)
 
 	for _, some := range [][]string{idle, lists.Filter(pausing, isRunning)} {
-		if err := s.store.Pause(s.bounded, before, s.control(), some...); err != nil {
+		if err := admin.Pause(s.bounded, s.store, before, s.control(), some...); err != nil {
 			return fmt.Errorf("set the pause: %w", err)
 		}
 	}
@@ -258,7 +259,7 @@ func (s *operation) resume(before *groups.Snapshot, partitions []string) error {
 		partitions = slices.DeleteFunc(partitions, isByOwner)
 	}
 
-	if err := s.store.Resume(s.bounded, before, partitions...); err != nil {
+	if err := admin.Resume(s.bounded, s.store, before, partitions...); err != nil {
 		return fmt.Errorf("lift the pause: %w", err)
 	}
 
@@ -392,7 +393,7 @@ func (s *operation) exclude(owned []tenure.Ownership) error {
 		exclusion.OwnerID = o.OwnerID
 		exclusion.ExpiresAt = time.Now().Add(releaseExclusion)
 
-		if err := s.store.SetControl(s.bounded, s.group, groups.Exclude, exclusion, o.PartitionID); err != nil {
+		if err := admin.SetControl(s.bounded, s.store, s.group, groups.Exclude, exclusion, o.PartitionID); err != nil {
 			return err
 		}
 	}
@@ -401,7 +402,7 @@ func (s *operation) exclude(owned []tenure.Ownership) error {
 		return nil
 	}
 
-	return s.store.DeleteOwnerships(s.bounded, owned...)
+	return admin.DeleteOwnerships(s.bounded, s.store, owned...)
 }
 
 // released describes what has become of a partition that was released from an owner, which may be empty.

@@ -12,8 +12,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 )
 
 const retryHelp = `Retry failing partitions now, and wait until their handlers have restarted. This ends a handler's
@@ -143,7 +144,7 @@ func (s *operation) restartFailing(since *groups.Snapshot, ids []string) (failin
 
 	// The backoff is only in the owner's memory, and ends with the ownership. The partition stays assigned, so the same
 	// member claims it again. If it has already done so, the fence leaves the new claim alone.
-	if err := s.store.DeleteOwnerships(s.bounded, owned...); err != nil {
+	if err := admin.DeleteOwnerships(s.bounded, s.store, owned...); err != nil {
 		return nil, fmt.Errorf("restart the handlers: %w", err)
 	}
 
@@ -174,7 +175,7 @@ func (s *operation) retryParts(since *groups.Snapshot, ids []string) (retried []
 	}
 
 	for _, id := range ids {
-		wasDelayed, err := s.store.EndDelay(s.bounded, since, id)
+		wasDelayed, err := admin.EndDelay(s.bounded, s.store, since, id)
 		if err != nil {
 			return nil, fmt.Errorf("end the delay of part %s: %w", id, err)
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -58,7 +59,7 @@ func (s latestStart) listIfNew(ctx context.Context, group tenure.Group, existing
 	}
 
 	// Read both at one revision. Another process may just have written the list, and then its first checkpoint.
-	mirror, err := s.records.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
+	mirror, err := admin.Watch(ctx, s.records, group, &admin.WatchOptions{Checkpoints: true})
 	if err != nil {
 		return nil, err
 	}

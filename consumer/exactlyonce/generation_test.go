@@ -17,8 +17,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
-	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 )
 
 // history runs consumers of one partition, one after the other, and changes the checkpoint in between.
@@ -61,7 +62,7 @@ func (s boundedStream) Source() consumer.Source {
 
 func (h *history) snapshot() *groups.Snapshot {
 	h.t.Helper()
-	mirror, err := h.records.Watch(h.t.Context(), h.group, &groups.WatchOptions{Checkpoints: true})
+	mirror, err := admin.Watch(h.t.Context(), h.records, h.group, &admin.WatchOptions{Checkpoints: true})
 	require.NoError(h.t, err)
 	defer mirror.Close()
 	return mirror.Snapshot()
@@ -71,7 +72,7 @@ func (h *history) snapshot() *groups.Snapshot {
 // It returns the reason of the pause.
 func (h *history) consumeUpTo(generation string, last int64) (reason string) {
 	h.t.Helper()
-	require.NoError(h.t, h.records.RemoveControl(h.t.Context(), h.group, groups.Pause, "0"))
+	require.NoError(h.t, admin.RemoveControl(h.t.Context(), h.records, h.group, groups.Pause, "0"))
 	stream := boundedStream{h.stream(map[string][]event{"0": span(0, last)}), generation, last}
 
 	p := h.start("a")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // A login with a wrong password must not be tried more often because there are more processes, or because they are
@@ -100,7 +101,7 @@ func TestRetryAfter_IsEndedByOperator(t *testing.T) {
 		}))
 
 		waiting := f.await("the delay is shown", func(s *groups.Snapshot) bool { return !s.Failures["0"].RetryAt.IsZero() })
-		ended, err := f.observer.EndDelay(t.Context(), waiting, "0")
+		ended, err := admin.EndDelay(t.Context(), f.observer.Store, waiting, "0")
 		require.NoError(t, err)
 		require.True(t, ended)
 
@@ -239,14 +240,14 @@ func TestEndDelay_EndsBackoffButInterruptsNoCall(t *testing.T) {
 
 		// An operator ends the backoff. The part keeps its attempts.
 		began := time.Now()
-		ended, err := f.observer.EndDelay(t.Context(), waiting, "0")
+		ended, err := admin.EndDelay(t.Context(), f.observer.Store, waiting, "0")
 		require.NoError(t, err)
 		require.True(t, ended)
 		require.Equal(t, 2, <-attempts)
 		require.Less(t, time.Since(began), 5*time.Second)
 
 		// A second request finds the call running, and leaves it alone.
-		ended, err = f.observer.EndDelay(t.Context(), waiting, "0")
+		ended, err = admin.EndDelay(t.Context(), f.observer.Store, waiting, "0")
 		require.NoError(t, err)
 		require.False(t, ended)
 		require.NoError(t, p.result())

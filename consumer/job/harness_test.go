@@ -25,6 +25,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 func TestMain(m *testing.M) { etcdtest.Main(m) }
@@ -42,7 +43,7 @@ type fleet struct {
 	ids      []string
 	client   *clientv3.Client
 	observer *groupstest.Store
-	mirror   *groups.Mirror
+	mirror   *admin.Mirror
 }
 
 // run runs a test in the virtual time of a synctest bubble, with a simulated etcd. The test must use the t that it
@@ -80,7 +81,7 @@ func (f *fleet) init(t *testing.T, parts int) *fleet {
 	f.observer, err = groupstest.New(f.client, nil, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, f.observer.Close(context.Background())) })
-	f.mirror, err = f.observer.Watch(t.Context(), f.group, &groups.WatchOptions{Checkpoints: true})
+	f.mirror, err = admin.Watch(t.Context(), f.observer.Store, f.group, &admin.WatchOptions{Checkpoints: true})
 	require.NoError(t, err)
 	return f
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // startStream runs a member of a stream in the fleet's group. Its handlers mark position 7, and wait.
@@ -83,7 +84,7 @@ func TestKind_StreamIsRefusedUntilJobIsDeleted(t *testing.T) {
 		// The stream would idle on the finished parts.
 		require.ErrorIs(t, f.startStream(f.connect()).result(), balancer.ErrWrongKind)
 
-		require.NoError(t, f.observer.DeleteGroup(t.Context(), f.awaitStopped()))
+		require.NoError(t, admin.DeleteGroup(t.Context(), f.observer.Store, f.awaitStopped()))
 		f.startStream(f.connect())
 		f.awaitOwned(4)
 	})
@@ -97,7 +98,7 @@ func TestKind_DisconnectedStreamDoesNotReturnToJob(t *testing.T) {
 
 		// The stream is cut off with marks that it has not stored. An operator deletes its group, and starts a job.
 		link.Refuse()
-		require.NoError(t, f.observer.DeleteGroup(t.Context(), f.awaitStopped()))
+		require.NoError(t, admin.DeleteGroup(t.Context(), f.observer.Store, f.awaitStopped()))
 		f.start("job", Whole(func(context.Context, Part) error {
 			<-t.Context().Done()
 			return nil

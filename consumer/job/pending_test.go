@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // In these tests, the sources of later processes omit the parts that an earlier one has begun.
@@ -98,7 +99,7 @@ func TestRun_DoesNotRetryRemovedPart(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		fail := Whole(func(context.Context, Part) error { return tenure.Permanent(errBroken) })
 		require.Len(t, f.start("a", fail).failed(), 1)
-		require.NoError(t, f.observer.RemovePartitions(t.Context(), f.group, f.ids))
+		require.NoError(t, admin.RemovePartitions(t.Context(), f.observer.Store, f.group, f.ids))
 		require.NoError(t, f.startWith(f.connect(), "a", balancer.Fixed(), fail).result())
 	})
 }

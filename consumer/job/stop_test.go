@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // A shutdown waits for the call without canceling it, and begins no other part. What the call has done is not repeated.
@@ -174,7 +175,8 @@ func TestDrain_OfAbsentMemberMovesItsPartsOnce(t *testing.T) {
 		f.awaitOwned(2)
 
 		// An operator knows that it will not return, and drains it.
-		require.NoError(t, f.observer.SetControl(t.Context(), f.group, groups.Drain, groups.Control{SetBy: "ann"}, "a"))
+		require.NoError(t,
+			admin.SetControl(t.Context(), f.observer.Store, f.group, groups.Drain, groups.Control{SetBy: "ann"}, "a"))
 		before := f.awaitOwned(4)
 
 		// A third process joins. No running part moves to it.

@@ -144,7 +144,7 @@ func All() []Defect {
 		{"A watch does not restart after a compaction", []build.Edit{
 			edit("internal/session", "watch.go", `			s.Log.Warn("watch lost (will list again)"`, `			<-ctx.Done()
 			s.Log.Warn("watch lost (will list again)"`),
-		}, Finder{"internal/groups", "TestMirror_RecoversFromCompaction"}},
+		}, Finder{"internal/groups/admin", "TestMirror_RecoversFromCompaction"}},
 		{"Handlers have no time to stop before trust ends", []build.Edit{
 			edit("balancer", "trust.go",
 				`t := &trust{term: term, remaining: term.Remaining, stopTimeout: timeout, termCtx: termCtx}`,
@@ -159,9 +159,9 @@ func All() []Defect {
 	result.Repeated =`),
 		}, simulation},
 		{"A delayed copy of an operator's change is applied", []build.Edit{
-			edit("internal/groups", "set_control.go", `				If:   []clientv3.Cmp{txn.Unchanged(key, revision)},
+			edit("internal/groups/admin", "set_control.go", `				If:   []clientv3.Cmp{txn.Unchanged(key, revision)},
 `, ``),
-		}, Finder{"internal/groups", "TestControl_LateRequestDoesNotUndoRemoval"}},
+		}, Finder{"internal/groups/admin", "TestControl_LateRequestDoesNotUndoRemoval"}},
 		{"A member does not wait for an assigned partition that still has another owner", []build.Edit{
 			edit("balancer", "claim.go", `	rc.awaitRelease(lost, retryAt)`, `	for _, s := range lost {
 		s.enter(awaiting)

@@ -9,8 +9,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 )
 
 // Operators make the same calls as the command: package edit computes a checkpoint, and package groups writes it.
@@ -36,13 +37,15 @@ func (w *world) insist(command func() bool) {
 
 func (g *group) setControl(kind groups.ControlKind, name, owner string) {
 	g.w.operate(func(ctx context.Context) error {
-		return g.w.operator.SetControl(ctx, g.id, kind, groups.Control{OwnerID: owner, SetBy: operatorID}, name)
+		return admin.SetControl(ctx, g.w.operator, g.id, kind, groups.Control{OwnerID: owner, SetBy: operatorID}, name)
 	})
 }
 
 func (g *group) removeControl(kind groups.ControlKind, name string) {
 	g.w.insist(func() bool {
-		return g.w.operate(func(ctx context.Context) error { return g.w.operator.RemoveControl(ctx, g.id, kind, name) })
+		return g.w.operate(func(ctx context.Context) error {
+			return admin.RemoveControl(ctx, g.w.operator, g.id, kind, name)
+		})
 	})
 }
 
@@ -109,7 +112,7 @@ func (g *group) lacksRoom() bool {
 func (g *group) snapshot() *groups.Snapshot {
 	var all []*groups.Snapshot
 	g.w.operate(func(ctx context.Context) (err error) {
-		all, err = g.w.operator.ListGroups(ctx)
+		all, err = admin.ListGroups(ctx, g.w.operator)
 		return err
 	})
 
@@ -214,7 +217,7 @@ func (w *world) retry(s step) {
 		p.takenAway.add(w.now(), w.requests())
 		w.operate(func(ctx context.Context) error {
 			err := w.operator.RetryParts(ctx, since, []string{p.id})
-			_, ending := w.operator.EndDelay(ctx, since, p.id)
+			_, ending := admin.EndDelay(ctx, w.operator, since, p.id)
 
 			return errors.Join(err, ending)
 		})

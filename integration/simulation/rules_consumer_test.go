@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 

@@ -28,6 +28,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 func TestMain(m *testing.M) {
@@ -428,7 +429,7 @@ func TestOpen_ReloadsRotatedPassword(t *testing.T) {
 	require.NoError(t, err)
 	defer store.Close(t.Context()) //nolint:errcheck // It only reads.
 	list := func() error {
-		_, err := store.ListGroups(t.Context())
+		_, err := admin.ListGroups(t.Context(), store.Store)
 		return err
 	}
 

@@ -93,21 +93,3 @@ func startDistant(t *testing.T) *distant {
 	d.near = startStore(t, d.direct, harness.StartKeeper(t, d.direct, 10*time.Second))
 	return d
 }
-
-// awaitMirror waits until done returns true for the mirror's snapshot.
-func awaitMirror(t *testing.T, m *Mirror, done func(*Snapshot) bool) *Snapshot {
-	t.Helper()
-	ctx := harness.Context(t)
-	for {
-		snapshot := m.Snapshot()
-		if done(snapshot) {
-			return snapshot
-		}
-		select {
-		case <-snapshot.Changed():
-			require.NoError(t, m.Err())
-		case <-ctx.Done():
-			t.Fatalf("the mirror stays at %+v", snapshot)
-		}
-	}
-}

@@ -21,7 +21,7 @@ type Owner struct {
 	Revision    int64 // of the claim
 }
 
-// Owners is a local copy of a group's ownerships and its list of partitions. Unlike a [Mirror] it has no snapshots, so
+// Owners is a local copy of a group's ownerships and its list of partitions. Unlike a mirror it has no snapshots, so
 // the cost of a change does not depend on the size of the group. It is safe for concurrent use.
 type Owners struct {
 	store                                *Store
@@ -137,7 +137,7 @@ func (o *Owners) put(key string, kv *mvccpb.KeyValue) {
 	}
 
 	if key == o.listKey {
-		o.listed, _ = readPartitions(kv)
+		o.listed, _ = ReadPartitions(kv)
 	}
 
 	segment, isOwnership := strings.CutPrefix(key, o.ownershipPrefix)

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -75,7 +74,7 @@ func TestAddPartitions_ConcurrentCallsLoseNothing(t *testing.T) {
 	all, err := decodePartitions(last.Value)
 	require.NoError(t, err)
 	require.Len(t, all, len(want))
-	require.Equal(t, string(encodePartitions(all)), string(last.Value), "in byte order, each once")
+	require.Equal(t, string(EncodePartitions(all)), string(last.Value), "in byte order, each once")
 
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
@@ -145,32 +144,4 @@ func TestAddPartitions_PreservesCorruptList(t *testing.T) {
 	require.ErrorAs(t, err, &stored)
 	require.Equal(t, key, stored.Key)
 	require.Equal(t, before, recordAt(t, client, key))
-}
-
-// TestRemovePartitions_RemovesOnlyUnowned removes partitions that the stream no longer has from the list.
-func TestRemovePartitions_RemovesOnlyUnowned(t *testing.T) {
-	t.Parallel()
-	client := etcdtest.Start(t).Client(t)
-	group := harness.Group(t)
-	s := startMember(t, client, 10*time.Second)
-	require.NoError(t, s.AddPartitions(harness.Context(t), group, harness.Partitions(200)))
-	won := claimAll(t, s, harness.Claims(group, "a", []string{"7", "8"}))
-	before := revisionNow(t, client)
-	err := s.RemovePartitions(harness.Context(t), group, []string{"6", "7"})
-	require.ErrorIs(t, err, ErrOwned)
-	require.ErrorContains(t, err, `"7" by "a"`)
-	require.Equal(t, before, revisionNow(t, client))
-
-	require.NoError(t, s.Release(harness.Context(t), won[0]))
-	relinquished := recordsOf(won[1:])
-	relinquished[0].OwnerID = "" // a record without an owner
-	claimAll(t, s, relinquished)
-	require.NoError(t, s.RemovePartitions(harness.Context(t), group, harness.Partitions(199)))
-	mirror, err := s.Watch(harness.Context(t), group, nil)
-	require.NoError(t, err)
-	require.Equal(t, []string{"199"}, mirror.Snapshot().Controls.Partitions)
-	before = revisionNow(t, client)
-	require.NoError(t, s.RemovePartitions(harness.Context(t), group, []string{"7", "never there"}))
-	require.Equal(t, before, revisionNow(t, client))
-	require.ErrorIs(t, s.RemovePartitions(harness.Context(t), group, []string{""}), tenure.ErrInvalidArgument)
 }

@@ -9,21 +9,6 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Pause pauses partitions on behalf of an operator. It keeps the pauses that were set after the snapshot: if an owner
-// has just found its stream truncated, we would erase the only record of that.
-//
-// Errors: those of [Store.SetControl].
-func (s *Store) Pause(ctx context.Context, since *Snapshot, control Control, partitions ...string) error {
-	return s.setControl(ctx, since.Group, Pause, control, partitions, unlessPutSince(since))
-}
-
-// Resume lifts the pauses of partitions. Like [Store.Pause], it keeps those that were set after the snapshot.
-//
-// Errors: those of [Store.RemoveControl].
-func (s *Store) Resume(ctx context.Context, since *Snapshot, partitions ...string) error {
-	return s.removeControl(ctx, since.Group, Pause, partitions, unlessPutSince(since))
-}
-
 // PauseOwned pauses a partition on behalf of its owner, until an operator resumes it.
 //
 // Errors: [tenure.ErrOwnershipLost] if the ownership has changed, because an operator may have dealt with the cause

@@ -181,7 +181,7 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 	// assumes that the record is as we left it, which saves a read.
 	last := &mvccpb.KeyValue{ModRevision: p.revision}
 	revision, err := p.change(ctx, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
-		stored, err := decodeMember(found.GetValue())
+		stored, err := DecodeMember(found.GetValue())
 		storedLease := clientv3.LeaseID(found.GetLease())
 
 		// Another instance on our own lease is not another process. It is left over from an interrupted Join or Leave.
@@ -307,7 +307,7 @@ func (p *Presence) Leave(ctx context.Context) error {
 	// remove its record. So would a delayed copy. Change deletes only the revision that we have recognized as ours.
 	last := &mvccpb.KeyValue{ModRevision: p.revision, Value: record.Encode(p.member)}
 	_, err = p.store.Change(ctx, p.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
-		stored, err := decodeMember(found.GetValue())
+		stored, err := DecodeMember(found.GetValue())
 		if err != nil || stored.Instance != p.member.Instance {
 			return nil, nil //nolint:nilerr // The record is deleted, or belongs to another process.
 		}

@@ -91,39 +91,6 @@ func leaseOf(t *testing.T, s *stores) clientv3.LeaseID {
 	return term.ID()
 }
 
-func TestPresence_VisibleWhileJoined(t *testing.T) {
-	t.Parallel()
-	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	s := startMember(t, client, 10*time.Second)
-	mirror, err := s.Watch(harness.Context(t), group, nil)
-	require.NoError(t, err)
-	member := MemberRecord{OwnerID: "pod/1 ü", Instance: "i", Weight: 3, Capacity: 8, StartedAt: aTime}
-	p := join(t, s, group, member)
-	snapshot := awaitMirror(t, mirror, func(s *Snapshot) bool { return len(s.Members) == 1 })
-	require.Equal(t, map[string]MemberRecord{"pod/1 ü": member}, snapshot.Members)
-	key := s.Keys.Key(group, record.KindMember, "pod/1 ü")
-	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
-
-	require.NoError(t, p.Update(harness.Context(t), func(m *MemberRecord) { m.Leaving = true }))
-	snapshot = awaitMirror(t, mirror, func(s *Snapshot) bool { return s.Members["pod/1 ü"].Leaving })
-	member.Leaving = true
-	require.Equal(t, map[string]MemberRecord{"pod/1 ü": member}, snapshot.Members)
-	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
-
-	require.NoError(t, p.Leave(harness.Context(t)))
-	require.Nil(t, recordAt(t, client, key))
-	before, err := client.Get(harness.Context(t), "/now")
-	require.NoError(t, err)
-	require.NoError(t, p.Leave(harness.Context(t)))
-	require.NoError(t, p.Update(harness.Context(t), func(m *MemberRecord) { m.Leaving = false }))
-	after, err := client.Get(harness.Context(t), "/now")
-	require.NoError(t, err)
-	require.Equal(t, before.Header.Revision, after.Header.Revision, "who has left writes nothing any more")
-	join(t, s, group, memberNamed("pod/1 ü", "another"))
-	require.NoError(t, p.Leave(harness.Context(t)))
-	require.NotNil(t, recordAt(t, client, key), "who comes after is not removed")
-}
-
 func TestJoin_RejectsInvalidMember(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -403,7 +370,7 @@ func TestPresence_WaitsForNewLease(t *testing.T) {
 	require.NotEqual(t, old, leaseOf(t, s))
 	found := recordAt(t, client, key)
 	require.Equal(t, int64(leaseOf(t, s)), found.Lease)
-	member, err := decodeMember(found.Value)
+	member, err := DecodeMember(found.Value)
 	require.NoError(t, err)
 	require.True(t, member.Leaving)
 }
@@ -519,3 +486,16 @@ func TestPresence_LeaveRespectsDeadline(t *testing.T) {
 	require.NoError(t, p.Leave(harness.Context(t)))
 	require.Nil(t, recordAt(t, d.direct, p.key))
 }
+
+// lineChannel is a log that can be waited for.
+type lineChannel chan string
+
+func (c lineChannel) Write(line []byte) (int, error) {
+	select {
+	case c <- string(line):
+	default:
+	}
+	return len(line), nil
+}
+
+func (c lineChannel) Sync() error { return nil }

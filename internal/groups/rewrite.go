@@ -192,7 +192,7 @@ func (s *Store) rewriteSome(
 			read = append(read, clientv3.OpGet(r.ownershipKey), clientv3.OpGet(r.checkpointKey))
 		}
 
-		cond.Then = append(cond.Then, s.alertOwners(taken)...)
+		cond.Then = append(cond.Then, s.AlertOwners(taken)...)
 		return cond
 	})
 
@@ -267,10 +267,10 @@ func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
 	// equality.
 	return []clientv3.Cmp{
 		// If the partition has been claimed, its owner would continue from the old position.
-		notPutSince(r.ownershipKey, since.Revision),
+		txn.NotPutSince(r.ownershipKey, since.Revision),
 		// If an owner has come and gone, or another operator was faster, we would overwrite a checkpoint that the caller
 		// has not seen.
-		notPutSince(r.checkpointKey, since.Revision),
+		txn.NotPutSince(r.checkpointKey, since.Revision),
 	}
 }
 

@@ -26,7 +26,6 @@ type rewriting struct {
 	owner   *stores // of partition 0
 	owned   *etcdstore.Claim
 	looking *stores
-	mirror  *Mirror
 }
 
 func newRewriting(t *testing.T, partitions int) *rewriting {
@@ -43,10 +42,15 @@ func newRewriting(t *testing.T, partitions int) *rewriting {
 	}
 	join(t, r.owner, r.group, memberNamed("a", "1"))
 	r.owned = claimAll(t, r.owner, harness.Claims(r.group, "a", []string{"0"}))[0]
-	var err error
-	r.mirror, err = r.looking.Watch(harness.Context(t), r.group, &WatchOptions{Checkpoints: true})
-	require.NoError(t, err)
 	return r
+}
+
+// read returns a snapshot of the group.
+func (r *rewriting) read() *Snapshot {
+	r.t.Helper()
+	snapshot, err := r.looking.Read(harness.Context(r.t), r.group)
+	require.NoError(r.t, err)
+	return snapshot
 }
 
 func (r *rewriting) at(partition int, sequence int64) tenure.Checkpoint {
@@ -79,13 +83,13 @@ func TestRewriteCheckpoints_RewindsAndDeletes(t *testing.T) {
 		}
 	}
 	before := revisionNow(t, r.client)
-	err := r.looking.RewriteCheckpoints(harness.Context(t), r.mirror.Snapshot(), wanted, nil)
+	err := r.looking.RewriteCheckpoints(harness.Context(t), r.read(), wanted, nil)
 	require.ErrorIs(t, err, ErrOwned)
 	require.ErrorContains(t, err, `partition is owned: "0" by "a"`)
 	require.Equal(t, before, revisionNow(t, r.client))
 
 	var told []int
-	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), r.mirror.Snapshot(), wanted, &RewriteOptions{
+	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), r.read(), wanted, &RewriteOptions{
 		TakeAway: true, Progress: func(done int) { told = append(told, done) },
 	}))
 	require.Equal(t, []int{63, 126, 150}, told, "two operations each, of 128, and an alert to the owner")
@@ -109,7 +113,7 @@ func TestRewriteCheckpoints_RewindsAndDeletes(t *testing.T) {
 func TestRewriteCheckpoints_RejectsOutdatedSnapshot(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 3)
-	looked := r.mirror.Snapshot()
+	looked := r.read()
 	require.NoError(t, r.looking.SetCheckpoint(harness.Context(t), r.at(1, 101)))
 	err := r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(2, 1), r.at(1, 1)}, nil)
 	require.ErrorIs(t, err, tenure.ErrCheckpointConflict)
@@ -124,7 +128,8 @@ func TestRewriteCheckpoints_RejectsOutdatedSnapshot(t *testing.T) {
 	require.ErrorIs(t, err, tenure.ErrCheckpointConflict, "but only once")
 	require.ErrorContains(t, err, `partition "0" no longer has its owner`)
 
-	looked = awaitMirror(t, r.mirror, func(s *Snapshot) bool { return len(s.Ownerships) == 0 })
+	looked = r.read()
+	require.Empty(t, looked.Ownerships)
 	claimed := claimAll(t, r.owner, harness.Claims(r.group, "a", []string{"1"}))
 	err = r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(2, 1), r.at(1, 1)}, nil)
 	require.ErrorIs(t, err, tenure.ErrCheckpointConflict)
@@ -143,7 +148,8 @@ func TestRewriteCheckpoints_RejectsSDKOwnedPartition(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 3)
 	claimAll(t, r.owner, harness.Claims(r.group, "a-processor", []string{"1"}))
-	looked := awaitMirror(t, r.mirror, func(s *Snapshot) bool { return len(s.Ownerships) == 2 })
+	looked := r.read()
+	require.Len(t, looked.Ownerships, 2)
 	wanted := []tenure.Checkpoint{r.at(0, 1), r.at(1, 1)}
 	err := r.looking.RewriteCheckpoints(harness.Context(t), looked, wanted, &RewriteOptions{TakeAway: true})
 	require.ErrorIs(t, err, ErrOwned)
@@ -156,9 +162,8 @@ func TestRewriteCheckpoints_RejectsSDKOwnedPartition(t *testing.T) {
 func TestRewriteCheckpoints_RetriesWrite(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	mirror, err := d.Watch(harness.Context(t), d.group, &WatchOptions{Checkpoints: true})
+	looked, err := d.Read(harness.Context(t), d.group)
 	require.NoError(t, err)
-	looked := mirror.Snapshot()
 	batch := []tenure.Checkpoint{{Group: d.group, PartitionID: "1", Position: tenure.At(7)}}
 	key := d.Keys.Key(d.group, record.KindCheckpoint, "1")
 	d.road.Proxy.CutToClient()
@@ -179,9 +184,8 @@ func TestRewriteCheckpoints_RetriesDeletion(t *testing.T) {
 	join(t, d.near, d.group, memberNamed("a", "1"))
 	owned := claimAll(t, d.near, harness.Claims(d.group, "a", []string{"1"}))[0]
 	require.NoError(t, owned.WriteCheckpoint(harness.Context(t), at(7)))
-	mirror, err := d.Watch(harness.Context(t), d.group, &WatchOptions{Checkpoints: true})
+	looked, err := d.Read(harness.Context(t), d.group)
 	require.NoError(t, err)
-	looked := mirror.Snapshot()
 	batch := []tenure.Checkpoint{{Group: d.group, PartitionID: "1"}}
 	d.road.Proxy.CutToClient()
 	rewritten := make(chan error, 1)
@@ -203,7 +207,7 @@ func TestRewriteCheckpoints_SplitsLargeRequests(t *testing.T) {
 		cfg.MaxTxnOps, cfg.MaxRequestBytes = 10, 300<<10
 	}).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
-	mirror, err := s.Watch(harness.Context(t), group, &WatchOptions{Checkpoints: true})
+	looked, err := s.Read(harness.Context(t), group)
 	require.NoError(t, err)
 	var wanted []tenure.Checkpoint
 	for i := range 30 {
@@ -211,7 +215,7 @@ func TestRewriteCheckpoints_SplitsLargeRequests(t *testing.T) {
 		wanted = append(wanted, tenure.Checkpoint{Group: group, PartitionID: strconv.Itoa(i),
 			Position: tenure.AtOffset(offset)})
 	}
-	require.NoError(t, s.RewriteCheckpoints(harness.Context(t), mirror.Snapshot(), wanted, nil))
+	require.NoError(t, s.RewriteCheckpoints(harness.Context(t), looked, wanted, nil))
 	stored, err := s.ListCheckpoints(harness.Context(t), group)
 	require.NoError(t, err)
 	require.Len(t, stored, len(wanted))
@@ -223,7 +227,7 @@ func TestRewriteCheckpoints_RejectsInvalidArguments(t *testing.T) {
 	before := revisionNow(t, r.client)
 	other := r.at(1, 1)
 	other.Name = "other"
-	err := r.looking.RewriteCheckpoints(harness.Context(t), r.mirror.Snapshot(),
+	err := r.looking.RewriteCheckpoints(harness.Context(t), r.read(),
 		[]tenure.Checkpoint{r.at(1, 1), r.at(1, 2), other, {Group: r.group}}, nil)
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, `checkpoints[1].PartitionID is "1", want each partition once`)

@@ -74,7 +74,7 @@ func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clie
 
 	siblings := make(map[clientv3.LeaseID]string)
 	for _, kv := range found.Kvs {
-		m, err := decodeMember(kv.Value)
+		m, err := DecodeMember(kv.Value)
 		if err != nil || m.Process != p.process {
 			continue
 		}

@@ -10,7 +10,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
@@ -60,28 +59,4 @@ func TestPlanner_TurnFailsAfterTallyChange(t *testing.T) {
 		require.ErrorIs(t, p.Assign(ctx, Plan{Tally: &Tally{Pods: map[string]int{"a": 2}}}), ErrNotPlanner)
 		require.Zero(t, p.Tallies().Own, "the stored tally is unknown")
 	})
-}
-
-// A copy from another etcd has the tally without its lease. It is deleted with the group.
-func TestDeleteGroup_DeletesTally(t *testing.T) {
-	t.Parallel()
-	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
-	s := startStore(t, client, nil, nil)
-	sibling := group
-	sibling.Stream += "-2"
-	for key, value := range map[string]string{
-		s.Keys.Tally(group): `{"pods":{"a":1}}`, s.Keys.Tally(sibling): `{"pods":{"a":1}}`,
-		s.Keys.Group(group) + "checkpoint/0": `{"sequence_number":1}`,
-	} {
-		_, err := client.Put(ctx, key, value)
-		require.NoError(t, err)
-	}
-	all, err := s.ListGroups(ctx)
-	require.NoError(t, err)
-	require.Len(t, all, 1, "tallies belong to no group")
-	require.NoError(t, s.DeleteGroup(ctx, all[0]))
-	left, err := client.Get(ctx, s.Keys.Prefix, clientv3.WithPrefix())
-	require.NoError(t, err)
-	require.Len(t, left.Kvs, 1)
-	require.Equal(t, s.Keys.Tally(sibling), string(left.Kvs[0].Key))
 }

@@ -29,7 +29,7 @@ func TestVectors_Failures(t *testing.T) {
 func TestVectors_Members(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
-	vectors.RequireValues(t, all.Members, decodeMember, record.Encode[MemberRecord],
+	vectors.RequireValues(t, all.Members, DecodeMember, record.Encode[MemberRecord],
 		func(v vectors.MemberRecord) MemberRecord {
 			return MemberRecord{
 				OwnerID: v.OwnerID, Instance: v.Instance, Weight: v.Weight, Capacity: v.Capacity, StartedAt: v.StartedAt,
@@ -38,13 +38,13 @@ func TestVectors_Members(t *testing.T) {
 				ProcessID: v.ProcessID, Program: v.Program, TenureVersion: v.TenureVersion, ProgramVersion: v.ProgramVersion,
 			}
 		})
-	vectors.RequireBadValues(t, all.BadMembers, decodeMember)
+	vectors.RequireBadValues(t, all.BadMembers, DecodeMember)
 }
 
 func TestVectors_PartitionLists(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
-	vectors.RequireValues(t, all.Lists, decodePartitions, encodePartitions, func(ids []string) []string { return ids })
+	vectors.RequireValues(t, all.Lists, decodePartitions, EncodePartitions, func(ids []string) []string { return ids })
 	vectors.RequireBadValues(t, all.BadLists, decodePartitions)
 }
 
@@ -91,8 +91,8 @@ func FuzzDecodePlanning(f *testing.F) {
 		f.Add(v.Name, []byte(v.Value))
 	}
 	f.Fuzz(func(t *testing.T, name string, value []byte) {
-		requireReadsAlike(t, value, decodeMember, record.Encode[MemberRecord])
-		requireReadsAlike(t, value, decodePartitions, encodePartitions)
+		requireReadsAlike(t, value, DecodeMember, record.Encode[MemberRecord])
+		requireReadsAlike(t, value, decodePartitions, EncodePartitions)
 		requireReadsAlike(t, value, record.Decode[Control], record.Encode[Control])
 		key := record.DefaultPrefix + "/ns/hub/cg/control/" + name
 		if _, _, parsed, err := (record.Keys{Prefix: record.DefaultPrefix}).Parse(key); err != nil || parsed != name {

@@ -159,3 +159,14 @@ type Result struct {
 	Repeated bool  // an earlier copy got no response, and may have been applied or may still be
 	Err      error
 }
+
+// NotPutSince requires that the record at key, if there is one, was last put at or before a revision. Unlike
+// [Unchanged], it still succeeds after a deletion.
+func NotPutSince(key string, revision int64) clientv3.Cmp {
+	return clientv3.Compare(clientv3.ModRevision(key), "<", revision+1)
+}
+
+// NonePutSince is NotPutSince for all keys with a prefix.
+func NonePutSince(prefix string, revision int64) clientv3.Cmp {
+	return NotPutSince(prefix, revision).WithPrefix()
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 func TestFindCompacted_FromAnyGuess(t *testing.T) {
@@ -45,7 +46,7 @@ func TestForecast_PredictsGrowthFromCheckpoints(t *testing.T) {
 	defer store.Close()
 	take := func() Sample {
 		etcd.Node(0).Server().Server.Backend().ForceCommit()
-		all, err := store.ListGroups(t.Context())
+		all, err := admin.ListGroups(t.Context(), store)
 		require.NoError(t, err)
 		s, err := TakeSample(t.Context(), client, "/tenure/v1/", all, Sample{})
 		require.NoError(t, err)

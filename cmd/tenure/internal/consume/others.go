@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 // checkpoint them, and the fleet would never handle those events.
 type guard struct {
 	config *Config
-	mirror *groups.Mirror
+	mirror *admin.Mirror
 
 	// hadOthers stays set after the other programs leave, because one whose lease has expired may still hold its links.
 	hadOthers atomic.Bool
@@ -39,7 +40,7 @@ type guard struct {
 // guarded calls run unless other programs consume in the group, and cancels run's context if one joins later. In both
 // cases it returns an error that names them. ShareGroup disables both checks.
 func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(context.Context, *guard) error) error {
-	mirror, err := groups.New(c.Store.Session()).Watch(ctx, group, nil)
+	mirror, err := admin.Watch(ctx, groups.New(c.Store.Session()), group, nil)
 	switch {
 	case ctx.Err() != nil:
 		return nil

@@ -33,6 +33,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/top"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const (
@@ -295,7 +296,7 @@ func (r *runner) show() error {
 	}
 	defer store.Close()
 
-	mirror, err := store.Watch(r.ctx, tenure.NewGroup("demo", "readers"), &groups.WatchOptions{Checkpoints: true})
+	mirror, err := admin.Watch(r.ctx, store, tenure.NewGroup("demo", "readers"), &admin.WatchOptions{Checkpoints: true})
 	if err != nil {
 		return fmt.Errorf("follow the group: %w", err)
 	}

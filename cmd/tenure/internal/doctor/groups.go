@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // rebalanceTime is how long a group may have unowned or moving partitions, or no planner.
@@ -24,7 +25,7 @@ const rebalanceTime = 3 * time.Second
 
 // groups examines all groups. If it finds problems, it checks again after [rebalanceTime], because some are transient.
 func (e *examination) groups(ctx context.Context) {
-	all, err := e.Store.ListGroups(ctx)
+	all, err := admin.ListGroups(ctx, e.Store)
 	if err != nil {
 		e.report(inspect.Problem, "groups", "cannot be read: "+err.Error(), "")
 		return
@@ -39,7 +40,7 @@ func (e *examination) groups(ctx context.Context) {
 		if slices.ContainsFunc(v.Findings(v, time.Now()), inspect.Finding.NeedsAttention) {
 			background.Pause(ctx, rebalanceTime)
 
-			again, err := e.Store.ListGroups(ctx)
+			again, err := admin.ListGroups(ctx, e.Store)
 			if err == nil {
 				all = again
 			}
@@ -48,7 +49,7 @@ func (e *examination) groups(ctx context.Context) {
 		}
 	}
 
-	e.Store.Recall(ctx, e.Stale, all...)
+	admin.Recall(ctx, e.Store, e.Stale, all...)
 
 	for _, s := range all {
 		// If the group was created during the pause, we cannot tell which of its states are transient.

@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/record/ledger"
 )
@@ -60,7 +61,7 @@ func TestCondition_QuietPartition(t *testing.T) {
 			"works": {OwnerID: "a", LastModifiedTime: now.Add(-time.Hour)}, "has moved": {OwnerID: "b", LastModifiedTime: now},
 		},
 		Written: map[string]int64{"works": 110, "has moved": 50},
-		Past:    groups.Past{Revision: 100, Age: groups.QuietAfter},
+		Past:    groups.Past{Revision: 100, Age: admin.QuietAfter},
 	}
 	for _, p := range Partitions(s) {
 		require.Equal(t, map[string]string{"hangs": Quiet, "client": Quiet}[p.ID], p.State, p.ID)
@@ -85,7 +86,7 @@ func TestFindings_ClockSkew(t *testing.T) {
 		s := &groups.Snapshot{Members: map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}}}
 		s.Planner.OwnerID, s.Assignments = "a", map[string]groups.Assignment{"a": {}, "b": {}}
 		s.Ownerships, s.Checkpoints = make(map[string]tenure.Ownership), make(map[string]tenure.Checkpoint)
-		s.Written, s.Past = make(map[string]int64), groups.Past{Revision: 10, Age: groups.QuietAfter}
+		s.Written, s.Past = make(map[string]int64), groups.Past{Revision: 10, Age: admin.QuietAfter}
 		for i, id := range []string{"0", "1", "2", "3"} {
 			owner, at := "a", now
 			if i%2 == 1 {

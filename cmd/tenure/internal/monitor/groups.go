@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // Groups holds the latest state and recent history of each group in an etcd. Unless PublicErrors is set, it contains
@@ -31,10 +32,10 @@ func NewGroups() *Groups {
 }
 
 // Follow follows all groups of a store until ctx is canceled. It calls loaded after the initial read. It returns the
-// error from [groups.Store.WatchGroups].
+// error from [admin.WatchGroups].
 func (g *Groups) Follow(ctx context.Context, store *groups.Store, loaded func()) error {
 	loaded = sync.OnceFunc(loaded)
-	return store.WatchGroups(ctx, func(changed []*groups.Snapshot) {
+	return admin.WatchGroups(ctx, store, func(changed []*groups.Snapshot) {
 		for _, s := range changed {
 			g.Update(s, time.Now())
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
-	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const (
@@ -39,7 +39,7 @@ const (
 // responses are cached until the partition moves.
 type histories struct {
 	page     *Page
-	list     func(context.Context, tenure.Group, string) ([]groups.Move, int64, error)
+	list     func(context.Context, tenure.Group, string) ([]admin.Move, int64, error)
 	scanning *semaphore.Weighted // is held during a scan and the pause after it
 
 	// Each client is hashed to one of these queues, and only the head of each queue waits for the next scan. A client
@@ -64,8 +64,10 @@ type historyKey struct {
 
 func newHistories(page *Page) *histories {
 	h := &histories{
-		page:     page,
-		list:     page.Store.ListMoves,
+		page: page,
+		list: func(ctx context.Context, group tenure.Group, partition string) ([]admin.Move, int64, error) {
+			return admin.ListMoves(ctx, page.Store, group, partition)
+		},
 		scanning: semaphore.NewWeighted(1),
 		seed:     maphash.MakeSeed(),
 	}

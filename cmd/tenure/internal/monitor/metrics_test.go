@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 func TestMain(m *testing.M) {
@@ -151,7 +152,7 @@ func TestMetrics_Compaction(t *testing.T) {
 	q := &Quota{Store: store, Groups: NewGroups()}
 	read := func() (compacts, secondsLeft float64) {
 		t.Helper()
-		all, err := store.ListGroups(t.Context())
+		all, err := admin.ListGroups(t.Context(), store)
 		require.NoError(t, err)
 		for _, s := range all {
 			q.Groups.Update(s, time.Now())

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // Each field of each record is either on the allowlist of public.go or in this test's list. A new field is in neither.
@@ -57,7 +58,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 	var snapshot *groups.Snapshot
 	fill(t, reflect.ValueOf(&snapshot).Elem())
 	compare("Snapshot", reflect.ValueOf(snapshot), reflect.ValueOf(publicSnapshot(snapshot)))
-	var moves []groups.Move
+	var moves []admin.Move
 	fill(t, reflect.ValueOf(&moves).Elem())
 	compare("Moves", reflect.ValueOf(moves), reflect.ValueOf(publicMoves(moves)))
 }

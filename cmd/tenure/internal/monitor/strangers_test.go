@@ -22,6 +22,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 func invented(i int) tenure.Group {
@@ -224,7 +225,7 @@ func TestHistories_FairAcrossClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHistories(&Page{Groups: NewGroups()})
-		h.list = func(context.Context, tenure.Group, string) ([]groups.Move, int64, error) {
+		h.list = func(context.Context, tenure.Group, string) ([]admin.Move, int64, error) {
 			<-time.After(time.Second)
 			return nil, 1, nil
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // withHub tells the next gateways which hub the group has. The returned function recreates it.
@@ -145,7 +146,7 @@ func TestCheckpoint_WithoutClaimIsRecorded(t *testing.T) {
 	simulate(t, func(f *fleet) {
 		unclaimed := func() (ids []string) {
 			pass(2 * time.Second)
-			all, err := groups.New(f.tool.Session()).ListGroups(f.ctx)
+			all, err := admin.ListGroups(f.ctx, groups.New(f.tool.Session()))
 			require.NoError(f, err)
 			for _, p := range all[0].Processors {
 				ids = append(ids, p.Unclaimed...)
@@ -162,9 +163,9 @@ func TestCheckpoint_WithoutClaimIsRecorded(t *testing.T) {
 		require.Equal(f, []string{"0"}, unclaimed())
 
 		records := groups.New(f.tool.Session())
-		all, err := records.ListGroups(f.ctx)
+		all, err := admin.ListGroups(f.ctx, records)
 		require.NoError(f, err)
-		require.ErrorIs(f, records.DeleteGroup(f.ctx, all[0]), groups.ErrGroupInUse)
+		require.ErrorIs(f, admin.DeleteGroup(f.ctx, records, all[0]), admin.ErrGroupInUse)
 
 		p.stopGateway()
 		require.Empty(f, unclaimed())

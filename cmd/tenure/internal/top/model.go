@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const (
@@ -32,7 +33,7 @@ type Config struct {
 	Title func() string
 
 	Store  *groups.Store
-	Mirror *groups.Mirror // with checkpoints
+	Mirror *admin.Mirror // with checkpoints
 
 	// Pulse returns the state of etcd.
 	Pulse func() inspect.Etcd
@@ -254,7 +255,7 @@ func (m *model) open() tea.Cmd {
 		bounded, cancel := context.WithTimeout(m.ctx, 10*time.Second)
 		defer cancel()
 
-		moves, since, err := m.config.Store.ListMoves(bounded, m.config.Mirror.Snapshot().Group, name)
+		moves, since, err := admin.ListMoves(bounded, m.config.Store, m.config.Mirror.Snapshot().Group, name)
 
 		// The user may have opened another partition during the read, so the result goes to d and not to f.detail.
 		return event(func() tea.Cmd {

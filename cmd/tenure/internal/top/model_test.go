@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
-	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // newModel returns the model of a group with that many partitions, which have checkpoints.
@@ -25,7 +25,7 @@ func newModel(tb testing.TB, partitions int) *model {
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, store.Close(context.WithoutCancel(tb.Context()))) })
 	group := tenure.NewGroup("orders", "billing")
-	mirror, err := store.Watch(tb.Context(), group, &groups.WatchOptions{Checkpoints: true})
+	mirror, err := admin.Watch(tb.Context(), store.Store, group, &admin.WatchOptions{Checkpoints: true})
 	require.NoError(tb, err)
 	checkpoints := make([]tenure.Checkpoint, partitions)
 	for i := range checkpoints {

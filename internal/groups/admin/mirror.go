@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -53,7 +54,7 @@ func newMirror(keys record.Keys, group tenure.Group) *Mirror {
 // read the group; ctx bounds only this first read.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOptions) (*Mirror, error) {
+func Watch(ctx context.Context, s *groups.Store, group tenure.Group, options *WatchOptions) (*Mirror, error) {
 	if err := validate.Group(group).Err(); err != nil {
 		return nil, err
 	}
@@ -73,11 +74,11 @@ func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOpt
 		to = clientv3.GetPrefixRangeEnd(from)
 	}
 
-	return m, s.follow(ctx, m, from, to)
+	return m, follow(ctx, s, m, from, to)
 }
 
 // follow keeps a mirror of a range of keys up to date. It returns once the mirror has read them.
-func (s *Store) follow(ctx context.Context, m *Mirror, from, to string) error {
+func follow(ctx context.Context, s *groups.Store, m *Mirror, from, to string) error {
 	lives, end := context.WithCancelCause(s.Context())
 	m.end = end
 	listed := make(chan struct{})
@@ -113,7 +114,7 @@ func (s *Store) follow(ctx context.Context, m *Mirror, from, to string) error {
 }
 
 // Snapshot returns the current contents of the mirror. It sends no request to etcd.
-func (m *Mirror) Snapshot() *Snapshot {
+func (m *Mirror) Snapshot() *groups.Snapshot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -121,8 +122,8 @@ func (m *Mirror) Snapshot() *Snapshot {
 
 	// A change replaces both the cached snapshot and the channel, so a snapshot that has a channel has the current one.
 	// Callers may be reading it, so it must not be written again.
-	if s.changed == nil {
-		s.changed = m.changed
+	if s.Changed() == nil {
+		s.SetChanged(m.changed)
 	}
 
 	return s
@@ -136,7 +137,7 @@ func (m *Mirror) reset(kvs []*mvccpb.KeyValue, revision int64) {
 	// A group that was deleted stays, without records.
 	for _, r := range m.all {
 		clear(r.all)
-		clear(r.gone.records)
+		clear(r.gone.Records)
 		r.advance(revision)
 	}
 
@@ -215,10 +216,10 @@ func (m *Mirror) stop(err error) {
 }
 
 // ListGroups returns a snapshot of each group under the store's prefix, including checkpoints and sorted by name. It
-// reads all records in one request. The snapshots do not follow changes, see [Store.Watch].
+// reads all records in one request. The snapshots do not follow changes, see [Watch].
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. Keys that belong to no group are ignored.
-func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
+func ListGroups(ctx context.Context, s *groups.Store) ([]*groups.Snapshot, error) {
 	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return nil, err
@@ -232,14 +233,14 @@ func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
 
 	m := newMirror(s.Keys, tenure.Group{})
 	m.reset(response.Kvs, response.Header.Revision)
-	all := make([]*Snapshot, 0, len(m.all))
+	all := make([]*groups.Snapshot, 0, len(m.all))
 	for _, r := range m.all {
 		if s := r.snapshot(); !s.Foreign {
 			all = append(all, s)
 		}
 	}
 
-	slices.SortFunc(all, func(a, b *Snapshot) int { return strings.Compare(a.Group.String(), b.Group.String()) })
+	slices.SortFunc(all, func(a, b *groups.Snapshot) int { return strings.Compare(a.Group.String(), b.Group.String()) })
 	return all, nil
 }
 
@@ -252,11 +253,11 @@ const (
 
 // WatchGroups calls changed with snapshots of all groups under the store's prefix, even if there are none. After that
 // it calls changed with the groups that have changed, at most ten times per second. A deleted group is reported one
-// last time, without records. The snapshots include checkpoints, and may be [Snapshot].Foreign. WatchGroups returns
-// when ctx is canceled or the store is closed.
+// last time, without records. The snapshots include checkpoints, and may be [groups.Snapshot].Foreign. WatchGroups
+// returns when ctx is canceled or the store is closed.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) error {
+func WatchGroups(ctx context.Context, s *groups.Store, changed func([]*groups.Snapshot)) error {
 	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
@@ -265,7 +266,7 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 
 	prefix := s.Keys.Prefix + "/"
 	m := newMirror(s.Keys, tenure.Group{})
-	if err := s.follow(ctx, m, prefix, clientv3.GetPrefixRangeEnd(prefix)); err != nil {
+	if err := follow(ctx, s, m, prefix, clientv3.GetPrefixRangeEnd(prefix)); err != nil {
 		return err
 	}
 
@@ -273,7 +274,7 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 
 	m.Recall(ctx, s)
 
-	reported := make(map[tenure.Group]*Snapshot)
+	reported := make(map[tenure.Group]*groups.Snapshot)
 	for {
 		began := time.Now()
 		snapshots, next := m.changedSince(reported)
@@ -299,7 +300,9 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 
 // changedSince returns the snapshots that differ from the reported ones, and updates those. It forgets a deleted group
 // once it has returned it. next is closed with the next change.
-func (m *Mirror) changedSince(reported map[tenure.Group]*Snapshot) (snapshots []*Snapshot, next <-chan struct{}) {
+func (m *Mirror) changedSince(
+	reported map[tenure.Group]*groups.Snapshot,
+) (snapshots []*groups.Snapshot, next <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"bytes"
@@ -18,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/network"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -27,47 +28,47 @@ func TestControl_SetAndRemove(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
-	mirror, err := s.Watch(harness.Context(t), group, nil)
+	mirror, err := Watch(harness.Context(t), s.Store, group, nil)
 	require.NoError(t, err)
-	of := func(c *Controls, kind ControlKind) map[string]Control {
+	of := func(c *groups.Controls, kind groups.ControlKind) map[string]groups.Control {
 		switch kind {
-		case Cordon:
+		case groups.Cordon:
 			return c.Cordoned
-		case Drain:
+		case groups.Drain:
 			return c.Drained
-		case Pin:
+		case groups.Pin:
 			return c.Pinned
-		case Exclude:
-			passed := make(map[string]Control)
+		case groups.Exclude:
+			passed := make(map[string]groups.Control)
 			for id, by := range c.Excluded {
 				passed[id] = by["pod/1"]
 			}
 			return passed
-		case Pause, controlConsumer, Finished:
+		case groups.Pause, groups.Finished:
 		}
 		return c.Paused
 	}
 	many := append(harness.Partitions(200), "a/b", "ü", "0")
-	for _, kind := range []ControlKind{Cordon, Drain, Pin, Pause, Exclude} {
+	for _, kind := range []groups.ControlKind{groups.Cordon, groups.Drain, groups.Pin, groups.Pause, groups.Exclude} {
 		before := time.Now()
-		want := Control{Reason: "node goes", SetBy: "ann@laptop", ExpiresAt: before.Add(time.Hour)}
-		if kind == Pin || kind == Exclude {
+		want := groups.Control{Reason: "node goes", SetBy: "ann@laptop", ExpiresAt: before.Add(time.Hour)}
+		if kind == groups.Pin || kind == groups.Exclude {
 			want.OwnerID = "pod/1"
 		}
-		require.NoError(t, s.SetControl(harness.Context(t), group, kind, want, many...))
-		snapshot := awaitMirror(t, mirror, func(s *Snapshot) bool { return len(of(&s.Controls, kind)) == len(many)-1 })
+		require.NoError(t, SetControl(harness.Context(t), s.Store, group, kind, want, many...))
+		snapshot := awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(of(&s.Controls, kind)) == len(many)-1 })
 		for id, got := range of(&snapshot.Controls, kind) {
 			require.WithinRange(t, got.SetAt, before.Add(-time.Second), time.Now())
 			require.WithinDuration(t, want.ExpiresAt, got.ExpiresAt, 0)
 			got.SetAt, got.ExpiresAt = time.Time{}, want.ExpiresAt
 			require.Equal(t, want, got, "%s of %s", kind, id)
 		}
-		if kind == Exclude {
-			require.ErrorIs(t, s.RemoveControl(harness.Context(t), group, kind, many...), tenure.ErrInvalidArgument)
+		if kind == groups.Exclude {
+			require.ErrorIs(t, RemoveControl(harness.Context(t), s.Store, group, kind, many...), tenure.ErrInvalidArgument)
 			continue
 		}
-		require.NoError(t, s.RemoveControl(harness.Context(t), group, kind, append(many, "nobody's")...))
-		awaitMirror(t, mirror, func(s *Snapshot) bool { return len(of(&s.Controls, kind)) == 0 })
+		require.NoError(t, RemoveControl(harness.Context(t), s.Store, group, kind, append(many, "nobody's")...))
+		awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(of(&s.Controls, kind)) == 0 })
 	}
 }
 
@@ -91,28 +92,28 @@ func TestControl_LateRequestDoesNotUndoRemoval(t *testing.T) {
 	})
 	group := harness.Group(t)
 	other := startStore(t, cluster.Client(t), nil, nil)
-	require.NoError(t, other.RemoveControl(harness.Context(t), group, Cordon, "nobody"))
+	require.NoError(t, RemoveControl(harness.Context(t), other.Store, group, groups.Cordon, "nobody"))
 	road := network.NewRoute(t, cluster)
 	s := startStore(t, road.Client, nil, nil)
-	key := s.Keys.Key(group, record.KindControl, controlChanges)
+	key := s.Keys.Key(group, record.KindControl, groups.ControlChanges)
 	latest, err := s.Txn.Get(harness.Context(t), key)
 	require.NoError(t, err)
 	require.Len(t, latest.Kvs, 1)
 	road.Hold(s.Txn)
 	control := s.Keys.Group(group) + string(record.KindControl) + "/cordon/a"
 	op := func(string) clientv3.Op {
-		return clientv3.OpPut(control, string(record.Encode(Control{Reason: reason})))
+		return clientv3.OpPut(control, string(record.Encode(groups.Control{Reason: reason})))
 	}
 	set := make(chan error, 1)
 	go func() {
-		set <- s.changeControlsSince(harness.Context(t), key, latest.Kvs[0].ModRevision, []string{"a"}, op)
+		set <- changeControlsSince(harness.Context(t), s.Store, key, latest.Kvs[0].ModRevision, []string{"a"}, op)
 	}()
 	road.AwaitHeld(t, []string{reason})
 	road.LoseConnection()
 	require.NoError(t, <-set, "a second copy has set it")
 	<-arrived
 	require.NotNil(t, recordAt(t, other.Client, control))
-	require.NoError(t, other.RemoveControl(harness.Context(t), group, Cordon, "a"))
+	require.NoError(t, RemoveControl(harness.Context(t), other.Store, group, groups.Cordon, "a"))
 	road.Deliver()
 	<-arrived
 	require.Nil(t, recordAt(t, other.Client, control))
@@ -122,15 +123,16 @@ func TestControl_Expires(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
-	mirror, err := s.Watch(harness.Context(t), group, nil)
+	mirror, err := Watch(harness.Context(t), s.Store, group, nil)
 	require.NoError(t, err)
 	began := time.Now()
 	require.NoError(t,
-		s.SetControl(harness.Context(t), group, Pause, Control{ExpiresAt: began.Add(2500 * time.Millisecond)}, "0"))
-	require.NoError(t, s.SetControl(harness.Context(t), group, Pause, Control{}, "1"))
-	snapshot := awaitMirror(t, mirror, func(s *Snapshot) bool { return len(s.Controls.Paused) == 2 })
+		SetControl(harness.Context(t), s.Store, group, groups.Pause,
+			groups.Control{ExpiresAt: began.Add(2500 * time.Millisecond)}, "0"))
+	require.NoError(t, SetControl(harness.Context(t), s.Store, group, groups.Pause, groups.Control{}, "1"))
+	snapshot := awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Controls.Paused) == 2 })
 	require.Zero(t, snapshot.Controls.Paused["1"].ExpiresAt)
-	snapshot = awaitMirror(t, mirror, func(s *Snapshot) bool { return len(s.Controls.Paused) == 1 })
+	snapshot = awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Controls.Paused) == 1 })
 	require.Contains(t, snapshot.Controls.Paused, "1")
 	require.GreaterOrEqual(t, time.Since(began), 2500*time.Millisecond)
 }
@@ -140,20 +142,22 @@ func TestControl_RejectsInvalidArguments(t *testing.T) {
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
 	before := revisionNow(t, client)
-	set := func(kind ControlKind, control Control, names ...string) error {
-		return s.SetControl(harness.Context(t), group, kind, control, names...)
+	set := func(kind groups.ControlKind, control groups.Control, names ...string) error {
+		return SetControl(harness.Context(t), s.Store, group, kind, control, names...)
 	}
 	noHub := tenure.Group{Namespace: "ns", Name: "group"}
+	tooLong := groups.Control{Reason: strings.Repeat("x", 131073)}
+	expired := groups.Control{ExpiresAt: time.Unix(1, 0)}
 	for want, err := range map[string]error{
-		`names[1].PartitionID is "", want a non-empty string`: set(Pause, Control{}, "0", ""),
-		`names[0].OwnerID is ""`:                              set(Drain, Control{}, ""),
-		`control.OwnerID is ""`:                               set(Pin, Control{}, "0"),
-		`control.OwnerID is "a"`:                              set(Drain, Control{OwnerID: "a"}, "b"),
-		`control.Reason is`:                                   set(Drain, Control{Reason: "\xff"}, "b"),
-		`131072 bytes at most`:                                set(Drain, Control{Reason: strings.Repeat("x", 131073)}, "b"),
-		`control.ExpiresAt is`:                                set(Drain, Control{ExpiresAt: time.Unix(1, 0)}, "b"),
-		`kind is "stop", want cordon, drain`:                  set("stop", Control{}, "b"),
-		`group.Stream is ""`:                                  s.RemoveControl(harness.Context(t), noHub, Pause, "0"),
+		`names[1].PartitionID is "", want a non-empty string`: set(groups.Pause, groups.Control{}, "0", ""),
+		`names[0].OwnerID is ""`:                              set(groups.Drain, groups.Control{}, ""),
+		`control.OwnerID is ""`:                               set(groups.Pin, groups.Control{}, "0"),
+		`control.OwnerID is "a"`:                              set(groups.Drain, groups.Control{OwnerID: "a"}, "b"),
+		`control.Reason is`:                                   set(groups.Drain, groups.Control{Reason: "\xff"}, "b"),
+		`131072 bytes at most`:                                set(groups.Drain, tooLong, "b"),
+		`control.ExpiresAt is`:                                set(groups.Drain, expired, "b"),
+		`kind is "stop", want cordon, drain`:                  set("stop", groups.Control{}, "b"),
+		`group.Stream is ""`:                                  RemoveControl(t.Context(), s.Store, noHub, groups.Pause, "0"),
 	} {
 		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 		require.ErrorContains(t, err, want)
@@ -166,10 +170,10 @@ func TestListGroups_ToleratesCorruptAndForeignRecords(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, nil, nil)
-	all, err := s.ListGroups(harness.Context(t))
+	all, err := ListGroups(harness.Context(t), s.Store)
 	require.NoError(t, err)
 	require.Empty(t, all)
-	var want []*Snapshot
+	var want []*groups.Snapshot
 	for i := range 3 {
 		group := tenure.Group{Namespace: "ns", Stream: "a/hub" + strconv.Itoa(i), Name: "group"}
 		number := int64(i)
@@ -189,7 +193,7 @@ func TestListGroups_ToleratesCorruptAndForeignRecords(t *testing.T) {
 		group := tenure.Group{Namespace: "ns", Stream: "a/hub" + strconv.Itoa(i), Name: "group"}
 		want = append(want, snapshotAt(t, s, client, group, revisionNow(t, client), true))
 	}
-	all, err = s.ListGroups(harness.Context(t))
+	all, err = ListGroups(harness.Context(t), s.Store)
 	require.NoError(t, err)
 	require.Len(t, all, len(want))
 	for i := range want {
@@ -203,12 +207,12 @@ func TestWatchGroups_ReportsChanges(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, nil, nil)
-	groups := []tenure.Group{tenure.NewGroup("hub", "a"), tenure.NewGroup("hub", "b")}
+	all := []tenure.Group{tenure.NewGroup("hub", "a"), tenure.NewGroup("hub", "b")}
 	checkpoint := func(i int, number int64) {
 		require.NoError(
 			t,
 			s.SetCheckpoint(harness.Context(t),
-				tenure.Checkpoint{Group: groups[i], PartitionID: "0", Position: tenure.At(number)}),
+				tenure.Checkpoint{Group: all[i], PartitionID: "0", Position: tenure.At(number)}),
 		)
 	}
 	checkpoint(0, 1)
@@ -222,7 +226,7 @@ func TestWatchGroups_ReportsChanges(t *testing.T) {
 	told := make(chan seen, 100)
 	followed := make(chan error, 1)
 	go func() {
-		followed <- s.WatchGroups(ctx, func(changed []*Snapshot) {
+		followed <- WatchGroups(ctx, s.Store, func(changed []*groups.Snapshot) {
 			for _, s := range changed {
 				now := seen{group: s.Group, empty: s.IsEmpty(), paused: len(s.Controls.Paused)}
 				if c, found := s.Checkpoints["0"]; found {
@@ -232,31 +236,31 @@ func TestWatchGroups_ReportsChanges(t *testing.T) {
 			}
 		})
 	}()
-	require.Equal(t, seen{group: groups[0], number: 1}, <-told)
+	require.Equal(t, seen{group: all[0], number: 1}, <-told)
 	checkpoint(1, 7)
-	require.Equal(t, seen{group: groups[1], number: 7}, <-told)
+	require.Equal(t, seen{group: all[1], number: 7}, <-told)
 	for number := range int64(50) {
 		checkpoint(1, 8+number)
 	}
 	tells := 0
 	for last := int64(0); last < 57; tells++ {
 		now := <-told
-		require.Equal(t, groups[1], now.group)
+		require.Equal(t, all[1], now.group)
 		require.Greater(t, now.number, last, "each is told of once")
 		last = now.number
 	}
 	require.Less(t, tells, 50, "changes that come close together are told of together")
-	_, err := client.Delete(harness.Context(t), s.Keys.Group(groups[0]), clientv3.WithPrefix())
+	_, err := client.Delete(harness.Context(t), s.Keys.Group(all[0]), clientv3.WithPrefix())
 	require.NoError(t, err)
-	require.Equal(t, seen{group: groups[0], empty: true}, <-told)
+	require.Equal(t, seen{group: all[0], empty: true}, <-told)
 
-	require.NoError(t, s.SetControl(harness.Context(t), groups[0], Pause, Control{}, "3"))
-	require.Equal(t, seen{group: groups[0], empty: true, paused: 1}, <-told)
+	require.NoError(t, SetControl(harness.Context(t), s.Store, all[0], groups.Pause, groups.Control{}, "3"))
+	require.Equal(t, seen{group: all[0], empty: true, paused: 1}, <-told)
 	checkpoint(0, 2)
-	require.Equal(t, seen{group: groups[0], number: 2, paused: 1}, <-told, "what was said before is not forgotten")
+	require.Equal(t, seen{group: all[0], number: 2, paused: 1}, <-told, "what was said before is not forgotten")
 	stop()
 	require.ErrorIs(t, <-followed, context.Canceled)
 
 	require.NoError(t, s.Close(harness.Context(t)))
-	require.ErrorIs(t, s.WatchGroups(harness.Context(t), func([]*Snapshot) {}), tenure.ErrClosed)
+	require.ErrorIs(t, WatchGroups(harness.Context(t), s.Store, func([]*groups.Snapshot) {}), tenure.ErrClosed)
 }

@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"context"
@@ -23,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/network"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -75,13 +76,13 @@ func (w *randomWrites) op() clientv3.Op {
 	if kd == record.KindControl {
 		controls := []string{
 			record.ControlName(
-				controlPartitions,
-			), record.ControlName(string(Exclude), name, "a/b"), record.ControlName(string(Pin), name),
+				groups.PartitionList,
+			), record.ControlName(string(groups.Exclude), name, "a/b"), record.ControlName(string(groups.Pin), name),
 			record.ControlName(
-				string(Pause),
+				string(groups.Pause),
 				name,
-			), record.ControlName(string(Cordon), "a b"), record.ControlName(string(Drain), name),
-			record.ControlName("later", name), record.ControlName(string(Pin), name, name),
+			), record.ControlName(string(groups.Cordon), "a b"), record.ControlName(string(groups.Drain), name),
+			record.ControlName("later", name), record.ControlName(string(groups.Pin), name, name),
 		}
 		name = controls[w.random.IntN(len(controls))]
 	}
@@ -97,11 +98,11 @@ func (w *randomWrites) op() clientv3.Op {
 	case record.KindMember:
 		value = fmt.Sprintf(`{"owner_id":%q,"weight":%d,"started_at":"2026-01-01T00:00:00Z"}`, name, w.random.IntN(9))
 	case record.KindAssignment:
-		value = string(encodePartitions(harness.Partitions(w.random.IntN(3))))
+		value = string(groups.EncodePartitions(harness.Partitions(w.random.IntN(3))))
 	case record.KindControl:
-		value = string(record.Encode(Control{OwnerID: "x", Reason: strconv.FormatInt(number, 10)}))
-		if name == controlPartitions {
-			value = string(encodePartitions(harness.Partitions(w.random.IntN(3))))
+		value = string(record.Encode(groups.Control{OwnerID: "x", Reason: strconv.FormatInt(number, 10)}))
+		if name == groups.PartitionList {
+			value = string(groups.EncodePartitions(harness.Partitions(w.random.IntN(3))))
 		}
 	default:
 		value = strconv.FormatInt(number, 10)
@@ -124,7 +125,7 @@ func (w *randomWrites) op() clientv3.Op {
 // snapshotAt reads a group at a revision, as a mirror that starts there would see it.
 func snapshotAt(
 	t *testing.T, s *stores, client *clientv3.Client, group tenure.Group, revision int64, withCheckpoints bool,
-) *Snapshot {
+) *groups.Snapshot {
 	t.Helper()
 	from := s.Keys.Group(group)
 	if !withCheckpoints {
@@ -142,10 +143,10 @@ func snapshotAt(
 }
 
 // requireSame requires that two snapshots have the same contents.
-func requireSame(t *testing.T, want, got *Snapshot) {
+func requireSame(t *testing.T, want, got *groups.Snapshot) {
 	t.Helper()
-	require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreUnexported(Snapshot{}), cmpopts.EquateEmpty(),
-		cmpopts.IgnoreFields(Snapshot{}, "Gone"), // A listing does not know them.
+	require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreUnexported(groups.Snapshot{}), cmpopts.EquateEmpty(),
+		cmpopts.IgnoreFields(groups.Snapshot{}, "Gone"), // A listing does not know them.
 		cmp.Comparer(func(a, b error) bool { return a.Error() == b.Error() })))
 }
 
@@ -161,7 +162,7 @@ func TestMirror_EqualsListing(t *testing.T) {
 		w.write(t)
 	}
 	for _, withCheckpoints := range []bool{false, true} {
-		m, err := s.Watch(harness.Context(t), w.group, &WatchOptions{Checkpoints: withCheckpoints})
+		m, err := Watch(harness.Context(t), s.Store, w.group, &WatchOptions{Checkpoints: withCheckpoints})
 		require.NoError(t, err)
 		if !withCheckpoints {
 			require.Empty(t, m.Snapshot().Checkpoints)
@@ -174,11 +175,13 @@ func TestMirror_EqualsListing(t *testing.T) {
 				requireSame(t, snapshotAt(t, s, client, w.group, snapshot.Revision, withCheckpoints), snapshot)
 			}
 		}
-		var snapshot *Snapshot
+		var snapshot *groups.Snapshot
 		catchUp := func() {
 			last, err := client.Put(harness.Context(t), w.keys.Key(w.group, record.KindControl, "last"), "")
 			require.NoError(t, err)
-			snapshot = awaitMirror(t, m, func(snapshot *Snapshot) bool { return snapshot.Revision == last.Header.Revision })
+			snapshot = awaitMirror(t, m, func(snapshot *groups.Snapshot) bool {
+				return snapshot.Revision == last.Header.Revision
+			})
 			compare()
 		}
 		for i := range 300 {
@@ -210,7 +213,7 @@ func TestMirror_SnapshotsAreImmutable(t *testing.T) {
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, nil, nil)
 	w := newRandomWrites(t, random, client)
-	m, err := s.Watch(harness.Context(t), w.group, &WatchOptions{Checkpoints: true})
+	m, err := Watch(harness.Context(t), s.Store, w.group, &WatchOptions{Checkpoints: true})
 	require.NoError(t, err)
 	revision := int64(0)
 	for range 50 {
@@ -224,7 +227,7 @@ func TestMirror_SnapshotsAreImmutable(t *testing.T) {
 	last, err := client.Put(harness.Context(t), w.keys.Key(w.group, record.KindControl, "last"), "")
 	require.NoError(t, err)
 	require.Greater(t, last.Header.Revision, revision)
-	after := awaitMirror(t, m, func(snapshot *Snapshot) bool { return snapshot.Revision == last.Header.Revision })
+	after := awaitMirror(t, m, func(snapshot *groups.Snapshot) bool { return snapshot.Revision == last.Header.Revision })
 	requireSame(t, was, before)
 	require.Same(t, after, m.Snapshot(), "no copy while nothing changes")
 	select {
@@ -247,7 +250,7 @@ func startRemote(t *testing.T) (*stores, *faultproxy.Proxy, *randomWrites) {
 func TestMirror_RecoversFromCompaction(t *testing.T) {
 	t.Parallel()
 	s, proxy, w := startRemote(t)
-	m, err := s.Watch(harness.Context(t), w.group, &WatchOptions{Checkpoints: true})
+	m, err := Watch(harness.Context(t), s.Store, w.group, &WatchOptions{Checkpoints: true})
 	require.NoError(t, err)
 	for range 5 {
 		seen := w.write(t)
@@ -258,7 +261,7 @@ func TestMirror_RecoversFromCompaction(t *testing.T) {
 		_, err := w.client.Compact(harness.Context(t), seen)
 		require.NoError(t, err)
 		proxy.Heal(faultproxy.DropHeld)
-		snapshot := awaitMirror(t, m, func(snapshot *Snapshot) bool { return snapshot.Revision >= seen })
+		snapshot := awaitMirror(t, m, func(snapshot *groups.Snapshot) bool { return snapshot.Revision >= seen })
 		requireSame(t, snapshotAt(t, s, w.client, w.group, snapshot.Revision, true), snapshot)
 	}
 	require.NoError(t, m.Err())
@@ -277,7 +280,7 @@ func TestMirror_LeavesNodeWithoutLeader(t *testing.T) {
 	s := startStore(t, etcdtest.NewClient(t, []string{cluster.Node(0).Endpoint()}, network.FastReconnect), nil,
 		&etcdstore.Options{Logger: log})
 	w := newRandomWrites(t, random, all)
-	m, err := s.Watch(harness.Context(t), w.group, nil)
+	m, err := Watch(harness.Context(t), s.Store, w.group, nil)
 	require.NoError(t, err)
 	w.write(t)
 	cluster.Node(1).Stop()
@@ -294,7 +297,7 @@ func TestMirror_LeavesNodeWithoutLeader(t *testing.T) {
 	w.write(t)
 	end, err := all.Put(harness.Context(t), w.keys.Key(w.group, record.KindControl, "last"), "")
 	require.NoError(t, err)
-	snapshot := awaitMirror(t, m, func(snapshot *Snapshot) bool { return snapshot.Revision >= end.Header.Revision })
+	snapshot := awaitMirror(t, m, func(snapshot *groups.Snapshot) bool { return snapshot.Revision >= end.Header.Revision })
 	requireSame(t, snapshotAt(t, s, all, w.group, snapshot.Revision, false), snapshot)
 }
 
@@ -315,9 +318,9 @@ func TestMirror_Close(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, nil, nil)
-	first, err := s.Watch(harness.Context(t), harness.Group(t), nil)
+	first, err := Watch(harness.Context(t), s.Store, harness.Group(t), nil)
 	require.NoError(t, err)
-	second, err := s.Watch(harness.Context(t), harness.Group(t), nil)
+	second, err := Watch(harness.Context(t), s.Store, harness.Group(t), nil)
 	require.NoError(t, err)
 	before := first.Snapshot()
 	first.Close()
@@ -330,7 +333,7 @@ func TestMirror_Close(t *testing.T) {
 	<-second.Snapshot().Changed()
 	require.ErrorIs(t, second.Err(), tenure.ErrClosed)
 	second.Close()
-	_, err = s.Watch(harness.Context(t), harness.Group(t), nil)
+	_, err = Watch(harness.Context(t), s.Store, harness.Group(t), nil)
 	require.ErrorIs(t, err, tenure.ErrClosed)
 }
 
@@ -341,7 +344,7 @@ func TestMirror_WatchRespectsDeadline(t *testing.T) {
 	d.road.Proxy.Silence()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, err := d.Watch(ctx, d.group, nil)
+	_, err := Watch(ctx, d.stores.Store, d.group, nil)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	d.road.Deliver()
 }
@@ -370,7 +373,7 @@ func TestMirror_PermissionDenied(t *testing.T) {
 			return nil
 		}))),
 	})
-	m, err := s.Watch(ctx, group, nil)
+	m, err := Watch(ctx, s.Store, group, nil)
 	require.NoError(t, err)
 	_, err = root.RoleRevokePermission(ctx, "reader", all, clientv3.GetPrefixRangeEnd(all))
 	require.NoError(t, err)
@@ -380,7 +383,7 @@ func TestMirror_PermissionDenied(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("the mirror does not list the group again")
 	}
-	_, err = s.Watch(ctx, group, nil)
+	_, err = Watch(ctx, s.Store, group, nil)
 	require.ErrorIs(t, err, tenure.ErrPermissionDenied, "one that begins is told at once")
 
 	_, err = root.RoleGrantPermission(ctx, "reader", all, clientv3.GetPrefixRangeEnd(all), read)
@@ -391,4 +394,37 @@ func TestMirror_PermissionDenied(t *testing.T) {
 		t.Fatal("the mirror has not gone on")
 	}
 	require.NoError(t, m.Err())
+}
+
+func TestPresence_VisibleWhileJoined(t *testing.T) {
+	t.Parallel()
+	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
+	s := startMember(t, client, 10*time.Second)
+	mirror, err := Watch(harness.Context(t), s.Store, group, nil)
+	require.NoError(t, err)
+	member := groups.MemberRecord{OwnerID: "pod/1 ü", Instance: "i", Weight: 3, Capacity: 8, StartedAt: aTime}
+	p := join(t, s, group, member)
+	snapshot := awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Members) == 1 })
+	require.Equal(t, map[string]groups.MemberRecord{"pod/1 ü": member}, snapshot.Members)
+	key := s.Keys.Key(group, record.KindMember, "pod/1 ü")
+	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
+
+	require.NoError(t, p.Update(harness.Context(t), func(m *groups.MemberRecord) { m.Leaving = true }))
+	snapshot = awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return s.Members["pod/1 ü"].Leaving })
+	member.Leaving = true
+	require.Equal(t, map[string]groups.MemberRecord{"pod/1 ü": member}, snapshot.Members)
+	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
+
+	require.NoError(t, p.Leave(harness.Context(t)))
+	require.Nil(t, recordAt(t, client, key))
+	before, err := client.Get(harness.Context(t), "/now")
+	require.NoError(t, err)
+	require.NoError(t, p.Leave(harness.Context(t)))
+	require.NoError(t, p.Update(harness.Context(t), func(m *groups.MemberRecord) { m.Leaving = false }))
+	after, err := client.Get(harness.Context(t), "/now")
+	require.NoError(t, err)
+	require.Equal(t, before.Header.Revision, after.Header.Revision, "who has left writes nothing any more")
+	join(t, s, group, memberNamed("pod/1 ü", "another"))
+	require.NoError(t, p.Leave(harness.Context(t)))
+	require.NotNil(t, recordAt(t, client, key), "who comes after is not removed")
 }

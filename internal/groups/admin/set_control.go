@@ -1,15 +1,15 @@
-package groups
+package admin
 
 import (
 	"context"
 	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -25,10 +25,11 @@ import (
 // [tenure.ErrOutcomeUnknown] if some controls may have been set, or may still be until the group's controls are changed
 // again; [tenure.ErrPermissionDenied]; [tenure.ErrLeaseGone] if the control has expired before it was set. The call
 // can be repeated.
-func (s *Store) SetControl(
-	ctx context.Context, group tenure.Group, kind ControlKind, control Control, names ...string,
+func SetControl(
+	ctx context.Context, s *groups.Store, group tenure.Group, kind groups.ControlKind, control groups.Control,
+	names ...string,
 ) error {
-	return s.setControl(ctx, group, kind, control, names, always)
+	return setControl(ctx, s, group, kind, control, names, always)
 }
 
 // guard returns an operation on one key, possibly under a condition.
@@ -37,24 +38,25 @@ type guard func(clientv3.Op) clientv3.Op
 func always(op clientv3.Op) clientv3.Op { return op }
 
 // unlessPutSince skips the operations on records that were put after a snapshot.
-func unlessPutSince(since *Snapshot) guard {
+func unlessPutSince(since *groups.Snapshot) guard {
 	return func(op clientv3.Op) clientv3.Op {
-		return clientv3.OpTxn([]clientv3.Cmp{notPutSince(string(op.KeyBytes()), since.Revision)}, []clientv3.Op{op}, nil)
+		return clientv3.OpTxn([]clientv3.Cmp{txn.NotPutSince(string(op.KeyBytes()), since.Revision)}, []clientv3.Op{op}, nil)
 	}
 }
 
-func (s *Store) setControl(
-	ctx context.Context, group tenure.Group, kind ControlKind, control Control, names []string, guarded guard,
+func setControl(
+	ctx context.Context, s *groups.Store, group tenure.Group, kind groups.ControlKind, control groups.Control,
+	names []string, guarded guard,
 ) error {
 	p := validateControl(group, kind, names)
 	p.At("control")
-	if kind == Pin || kind == Exclude {
+	if kind == groups.Pin || kind == groups.Exclude {
 		p.Name("OwnerID", control.OwnerID)
 	} else if control.OwnerID != "" {
 		p.Add("OwnerID", control.OwnerID, "none for a "+string(kind))
 	}
 
-	validateReason(p, control)
+	groups.ValidateReason(p, control)
 	ttl := time.Until(control.ExpiresAt)
 	if control.ExpiresAt.IsZero() {
 		ttl = 0
@@ -86,14 +88,14 @@ func (s *Store) setControl(
 
 	// An exclusion has its member in the key, not in the value.
 	excluded := control.OwnerID
-	if kind == Exclude {
+	if kind == groups.Exclude {
 		control.OwnerID = ""
 	}
 
 	value := string(record.Encode(control))
-	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
+	return changeControls(ctx, s, group, names, func(name string) clientv3.Op {
 		key := s.Keys.Control(group, string(kind), name)
-		if kind == Exclude {
+		if kind == groups.Exclude {
 			key = s.Keys.Control(group, string(kind), name, excluded)
 		}
 
@@ -104,16 +106,18 @@ func (s *Store) setControl(
 // RemoveControl removes a control from members or partitions. It ignores names that do not have the control.
 // Exclusions cannot be removed: they expire.
 //
-// Errors: the same as for [Store.SetControl].
-func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind ControlKind, names ...string) error {
-	return s.removeControl(ctx, group, kind, names, always)
+// Errors: the same as for [SetControl].
+func RemoveControl(
+	ctx context.Context, s *groups.Store, group tenure.Group, kind groups.ControlKind, names ...string,
+) error {
+	return removeControl(ctx, s, group, kind, names, always)
 }
 
-func (s *Store) removeControl(
-	ctx context.Context, group tenure.Group, kind ControlKind, names []string, guarded guard,
+func removeControl(
+	ctx context.Context, s *groups.Store, group tenure.Group, kind groups.ControlKind, names []string, guarded guard,
 ) error {
 	p := validateControl(group, kind, names)
-	if kind == Exclude {
+	if kind == groups.Exclude {
 		p.At("kind").Add("", string(kind), "another kind: exclusions expire")
 	}
 
@@ -127,30 +131,18 @@ func (s *Store) removeControl(
 	}
 	defer leave()
 
-	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
+	return changeControls(ctx, s, group, names, func(name string) clientv3.Op {
 		return guarded(clientv3.OpDelete(s.Keys.Control(group, string(kind), name)))
 	})
 }
 
-func validateReason(p *validate.Problems, control Control) {
-	p.Text("Reason", control.Reason)
-	p.Text("SetBy", control.SetBy)
-	p.Text("Error", control.Error)
-
-	// Half of a record's size is left for the names.
-	size := len(control.Reason) + len(control.SetBy) + len(control.Error)
-	if size > record.MaxBytes/2 {
-		p.Add("Reason", strconv.Itoa(size)+" bytes with SetBy and Error", strconv.Itoa(record.MaxBytes/2)+" bytes at most")
-	}
-}
-
-func validateControl(group tenure.Group, kind ControlKind, names []string) *validate.Problems {
+func validateControl(group tenure.Group, kind groups.ControlKind, names []string) *validate.Problems {
 	p := validate.Group(group)
 	field := "PartitionID"
 	switch kind {
-	case Cordon, Drain:
+	case groups.Cordon, groups.Drain:
 		field = "OwnerID"
-	case Pin, Pause, Exclude:
+	case groups.Pin, groups.Pause, groups.Exclude:
 	default:
 		p.At("kind").Add("", string(kind), "cordon, drain, pin, pause or exclude")
 	}
@@ -164,21 +156,21 @@ func validateControl(group tenure.Group, kind ControlKind, names []string) *vali
 // Suppose an operator pauses a partition, a copy of the request is delayed, and the operator resumes the partition. The
 // copy would pause it again. Comparing the control itself would not help, because it is missing both times. So a group
 // has a separate record of its latest change. Each transaction requires that this record is unchanged, and replaces it.
-func (s *Store) changeControls(
-	ctx context.Context, group tenure.Group, names []string, op func(name string) clientv3.Op,
+func changeControls(
+	ctx context.Context, s *groups.Store, group tenure.Group, names []string, op func(name string) clientv3.Op,
 ) error {
-	key := s.Keys.Control(group, controlChanges)
+	key := s.Keys.Control(group, groups.ControlChanges)
 	latest, err := s.Txn.Record(ctx, key)
 	if err != nil {
 		return err
 	}
 
-	return s.changeControlsSince(ctx, key, latest.GetModRevision(), names, op)
+	return changeControlsSince(ctx, s, key, latest.GetModRevision(), names, op)
 }
 
 // changeControlsSince is changeControls for a known revision of the latest change.
-func (s *Store) changeControlsSince(
-	ctx context.Context, key string, revision int64, names []string, op func(name string) clientv3.Op,
+func changeControlsSince(
+	ctx context.Context, s *groups.Store, key string, revision int64, names []string, op func(name string) clientv3.Op,
 ) error {
 	// A transaction must not put a key twice.
 	names = slices.Compact(slices.Sorted(slices.Values(names)))

@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"testing"
@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -21,10 +22,10 @@ func TestListMoves_ReturnsRetainedHistory(t *testing.T) {
 	a, b := startMember(t, client, 10*time.Second), startMember(t, client, 10*time.Second)
 	looking := startStore(t, client, nil, nil)
 
-	_, err := looking.Watch(harness.Context(t), group, nil) // on the same connection
+	_, err := Watch(harness.Context(t), looking.Store, group, nil) // on the same connection
 	require.NoError(t, err)
 
-	moves, since, err := looking.ListMoves(harness.Context(t), group, "a/1")
+	moves, since, err := ListMoves(harness.Context(t), looking.Store, group, "a/1")
 	require.NoError(t, err)
 	require.Empty(t, moves)
 	require.Equal(t, int64(1), since)
@@ -45,7 +46,7 @@ func TestListMoves_ReturnsRetainedHistory(t *testing.T) {
 	}
 	compare := func(want []Move) {
 		t.Helper()
-		moves, since, err = looking.ListMoves(harness.Context(t), group, "a/1")
+		moves, since, err = ListMoves(harness.Context(t), looking.Store, group, "a/1")
 		require.NoError(t, err)
 		require.Len(t, moves, len(want))
 		for i := range want {
@@ -76,7 +77,7 @@ func TestListMoves_ReturnsRetainedHistory(t *testing.T) {
 	compare(want[2:])
 	require.Equal(t, gone, since)
 
-	_, _, err = looking.ListMoves(harness.Context(t), group, "")
+	_, _, err = ListMoves(harness.Context(t), looking.Store, group, "")
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, "partitionID.PartitionID")
 }
@@ -84,42 +85,53 @@ func TestListMoves_ReturnsRetainedHistory(t *testing.T) {
 // An operator takes a partition away twice and pauses it, and then the owner loses its lease.
 func TestListMoves_ReportsWhoEndedOwnership(t *testing.T) {
 	t.Parallel()
-	r := newRewriting(t, 1)
+	const owner = "a"
+	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
+	member, operator := startMember(t, client, 10*time.Second), startStore(t, client, nil, nil)
+	checkpointAt := func(sequence int64) tenure.Checkpoint {
+		return tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(sequence)}
+	}
+	var claimed []*etcdstore.Claim
+	claim := func() { claimed = claimAll(t, member, harness.Claims(group, owner, []string{"0"})) }
+
+	require.NoError(t, operator.SetCheckpoint(harness.Context(t), checkpointAt(100)))
+	join(t, member, group, memberNamed(owner, "1"))
+	claim()
+	mirror, err := Watch(harness.Context(t), operator.Store, group, &WatchOptions{Checkpoints: true})
+	require.NoError(t, err)
+
 	latest := func() Move {
-		moves, _, err := r.looking.ListMoves(harness.Context(t), r.group, "0")
+		moves, _, err := ListMoves(harness.Context(t), operator.Store, group, "0")
 		require.NoError(t, err)
 		return moves[len(moves)-1]
 	}
 	take := func(c tenure.Checkpoint) {
-		owned := awaitMirror(t, r.mirror, func(s *Snapshot) bool { return s.Ownerships["0"].OwnerID != "" })
-		require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), owned, []tenure.Checkpoint{c},
-			&RewriteOptions{TakeAway: true}))
-		awaitMirror(t, r.mirror, func(s *Snapshot) bool { return len(s.Ownerships) == 0 })
+		owned := awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return s.Ownerships["0"].OwnerID != "" })
+		require.NoError(t, operator.RewriteCheckpoints(harness.Context(t), owned, []tenure.Checkpoint{c},
+			&groups.RewriteOptions{TakeAway: true}))
+		awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Ownerships) == 0 })
 	}
-	owner := r.owned.Record().OwnerID
-	var claimed []*etcdstore.Claim
-	claim := func() { claimed = claimAll(t, r.owner, harness.Claims(r.group, owner, []string{"0"})) }
-	replay := r.at(0, 5)
+	replay := checkpointAt(5)
 	replay.OwnerID = "ann@laptop"
 	take(replay)
 	require.Equal(t, "an operator has reset it: ann@laptop set its checkpoint to sequence:5", latest().Reason)
 	require.WithinDuration(t, time.Now(), latest().LastModifiedTime, time.Minute)
 	claim()
-	take(tenure.Checkpoint{Group: r.group, PartitionID: "0"})
+	take(tenure.Checkpoint{Group: group, PartitionID: "0"})
 	require.Equal(t, "an operator has reset it: its checkpoint was deleted", latest().Reason)
 	claim()
-	pause := Control{SetBy: "ann", Reason: "import finished: wait"}
-	require.NoError(t, r.looking.SetControl(harness.Context(t), r.group, Pause, pause, "0"))
-	require.NoError(t, r.owner.Release(harness.Context(t), claimed...))
+	pause := groups.Control{SetBy: "ann", Reason: "import finished: wait"}
+	require.NoError(t, SetControl(harness.Context(t), operator.Store, group, groups.Pause, pause, "0"))
+	require.NoError(t, member.Release(harness.Context(t), claimed...))
 	require.Equal(t, "paused by ann: import finished: wait", latest().Reason)
 	require.WithinDuration(t, time.Now(), latest().LastModifiedTime, time.Minute)
-	unowned := awaitMirror(t, r.mirror, func(s *Snapshot) bool { return len(s.Ownerships) == 0 })
-	skip := r.at(0, 9)
+	unowned := awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Ownerships) == 0 })
+	skip := checkpointAt(9)
 	skip.OwnerID = "bob@laptop"
-	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), unowned, []tenure.Checkpoint{skip}, nil))
+	require.NoError(t, operator.RewriteCheckpoints(harness.Context(t), unowned, []tenure.Checkpoint{skip}, nil))
 	claim()
 	require.Equal(t, "it was unowned, after bob@laptop had set its checkpoint to sequence:9", latest().Reason)
-	_, err := r.client.Revoke(harness.Context(t), leaseOf(t, r.owner))
+	_, err = client.Revoke(harness.Context(t), leaseOf(t, member))
 	require.NoError(t, err)
 	require.Equal(t, "the lease of "+owner+" ended", latest().Reason)
 }

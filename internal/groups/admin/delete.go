@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -22,12 +23,12 @@ var ErrGroupInUse = errors.New("group is in use")
 // controls, skipped events and its tally. It requires that the group has no members or owners, and has not changed
 // since the snapshot. Deleting a group that does not exist does nothing.
 //
-// It does not delete the keys that [Store.ListForeign] returns.
+// It does not delete the keys that [ListForeign] returns.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrGroupInUse], in which case nothing was deleted;
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the deletion may have been applied or may still
 // be; [tenure.ErrPermissionDenied].
-func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
+func DeleteGroup(ctx context.Context, s *groups.Store, since *groups.Snapshot) error {
 	if err := validate.Group(since.Group).Err(); err != nil {
 		return err
 	}
@@ -38,7 +39,7 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 	}
 	defer leave()
 
-	if since.isInUse() {
+	if isInUse(since) {
 		return fmt.Errorf("%w: it has members or owners, or partitions are reserved for one", ErrGroupInUse)
 	}
 
@@ -48,7 +49,7 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 		return err
 	}
 
-	deletions := s.deletionsOfRecords(found.Kvs)
+	deletions := deletionsOfRecords(s, found.Kvs)
 
 	// The tally is outside the group's prefix.
 	switch tally, err := s.Txn.Record(ctx, s.Keys.Tally(since.Group)); {
@@ -56,14 +57,14 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 		// The group's planners could probably not write one either.
 	case err != nil:
 		return err
-	case isTally(tally):
+	case groups.IsTally(tally):
 		deletions = append(deletions, clientv3.OpDelete(string(tally.Key)))
 	}
 
 	// If a member joins after the snapshot, or another program puts a key into one of the ranges after our read, we
 	// would delete what we have never seen. So would a delayed copy, once the group is in use again.
 	response, err := s.Txn.Commit(ctx,
-		[]clientv3.Cmp{nonePutSince(prefix, since.Revision)},
+		[]clientv3.Cmp{txn.NonePutSince(prefix, since.Revision)},
 		s.Txn.Limits.Nest(deletions),
 		[]clientv3.Op{clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())},
 	)
@@ -80,10 +81,10 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 
 // deletionsOfRecords returns one range deletion for each series of consecutive records in sorted keys, because a
 // transaction allows too few operations to delete records one by one.
-func (s *Store) deletionsOfRecords(kvs []*mvccpb.KeyValue) (deletions []clientv3.Op) {
+func deletionsOfRecords(s *groups.Store, kvs []*mvccpb.KeyValue) (deletions []clientv3.Op) {
 	for len(kvs) > 0 {
 		n := 0
-		for n < len(kvs) && isRecord(s.Keys, kvs[n]) {
+		for n < len(kvs) && groups.IsRecord(s.Keys, kvs[n]) {
 			n++
 		}
 
@@ -100,7 +101,7 @@ func (s *Store) deletionsOfRecords(kvs []*mvccpb.KeyValue) (deletions []clientv3
 }
 
 // isInUse reports whether the group has members or owners, or partitions are reserved for one.
-func (s *Snapshot) isInUse() bool {
+func isInUse(s *groups.Snapshot) bool {
 	for _, o := range s.Ownerships {
 		if o.OwnerID != "" {
 			return true
@@ -120,7 +121,7 @@ func (s *Snapshot) isInUse() bool {
 // changed.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) DeleteOwnerships(ctx context.Context, ownerships ...tenure.Ownership) error {
+func DeleteOwnerships(ctx context.Context, s *groups.Store, ownerships ...tenure.Ownership) error {
 	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
@@ -129,7 +130,7 @@ func (s *Store) DeleteOwnerships(ctx context.Context, ownerships ...tenure.Owner
 
 	for len(ownerships) > 0 {
 		n, _, err := s.Txn.CommitSome(ctx, len(ownerships), func(n int) txn.Cond {
-			ops := s.alertOwners(ownerships[:n])
+			ops := s.AlertOwners(ownerships[:n])
 
 			// If a partition has moved since the caller listed it, we would take it from an owner that the caller has not
 			// seen. Each deletion has its own fence, so that the others are still applied.

@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"context"
@@ -7,22 +7,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// QuietAfter is the age of a mirror's [Past].
+// QuietAfter is the age of a mirror's [groups.Past].
 const QuietAfter = time.Minute
-
-// Past is a revision with a known minimum age. It tells readers which records are old, without relying on the clocks of
-// the machines that wrote them.
-type Past struct {
-	Revision int64         // 0 if it is unknown
-	Age      time.Duration // a lower bound for the age of the revision
-}
 
 // pastTracker keeps a Past up to date.
 type pastTracker struct {
-	Past
+	groups.Past
 
 	seen []revisionSample // oldest first
 }
@@ -44,14 +38,14 @@ func (r *pastTracker) add(revision int64, now time.Time) {
 	}
 
 	if now.Sub(r.seen[0].at) >= QuietAfter {
-		r.Past = Past{Revision: r.seen[0].revision, Age: QuietAfter}
+		r.Past = groups.Past{Revision: r.seen[0].revision, Age: QuietAfter}
 	}
 }
 
 // Recall sets the Past of snapshots that were just read. It reads earlier versions of their latest checkpoint, and
 // compares only timestamps written by that checkpoint's owner. The Past stays unknown if the owner has not been writing
 // for at least age, or if etcd has compacted its history.
-func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot) {
+func Recall(ctx context.Context, s *groups.Store, age time.Duration, all ...*groups.Snapshot) {
 	// Find the latest checkpoint that a current owner has written.
 	var latest tenure.Checkpoint
 	var revision int64
@@ -92,18 +86,18 @@ func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot)
 	}
 }
 
-// Recall is [Store.Recall] for the groups of a mirror, which would otherwise know their Past only after [QuietAfter].
-func (m *Mirror) Recall(ctx context.Context, s *Store) {
+// Recall is [Recall] for the groups of a mirror, which would otherwise know their Past only after [QuietAfter].
+func (m *Mirror) Recall(ctx context.Context, s *groups.Store) {
 	// The mirror's snapshots are shared, and must not be modified.
 	m.mu.Lock()
-	all := make([]*Snapshot, 0, len(m.all))
+	all := make([]*groups.Snapshot, 0, len(m.all))
 	for _, r := range m.all {
 		all = append(all, new(*r.snapshot()))
 	}
 
 	m.mu.Unlock()
 
-	s.Recall(ctx, QuietAfter, all...)
+	Recall(ctx, s, QuietAfter, all...)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"maps"
@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -37,36 +38,39 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 		return startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
 	}
 	s, sdk := start(from), start(from)
-	_, err := s.Join(ctx, group, Stream, memberNamed("a", "1"))
+	_, err := s.Join(ctx, group, groups.Stream, memberNamed("a", "1"))
 	require.NoError(t, err)
-	require.NoError(t, s.KeepGrace(ctx, group, MemberRecord{OwnerID: "a"}, time.Second))
+	require.NoError(t, s.KeepGrace(ctx, group, groups.MemberRecord{OwnerID: "a"}, time.Second))
 	require.NoError(t, s.AddPartitions(ctx, group, harness.Partitions(4)))
 	won := claimAll(t, s, harness.Claims(group, "a", []string{"0", "1"}))
 	require.NoError(t, won[0].WriteCheckpoint(ctx, at(41)))
 	claimAll(t, sdk, harness.Claims(group, "sdk", []string{"2"}))
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"2"}, nil, func(string, string) {}))
-	require.NoError(t, s.SetFailures(ctx, group, []Failure{{PartitionID: "1", OwnerID: "a", Count: 2}}, nil))
+	require.NoError(t, s.SetFailures(ctx, group, []groups.Failure{{PartitionID: "1", OwnerID: "a", Count: 2}}, nil))
 	planner, err := s.BecomePlanner(ctx, group, "a", "")
 	require.NoError(t, err)
 	_, err = planner.Assignments(ctx)
 	require.NoError(t, err)
-	require.NoError(t, planner.Assign(ctx, planOf(byOwner{"a": {Partitions: []string{"0", "1"}}})))
-	byOperator := Control{OwnerID: "b", SetBy: "ann"}
-	require.NoError(t, s.SetControl(ctx, group, Exclude, byOperator, "3"))
-	require.NoError(t, s.SetControl(ctx, group, Pause, Control{SetBy: "ann"}, "3"))
-	require.NoError(t, s.SetControl(ctx, group, Drain, Control{ExpiresAt: time.Now().Add(time.Hour)}, "b"))
+	assignments := map[string]*groups.Assignment{"a": {Partitions: []string{"0", "1"}}}
+	require.NoError(t, planner.Assign(ctx, groups.Plan{Assignments: assignments}))
+	byOperator := groups.Control{OwnerID: "b", SetBy: "ann"}
+	require.NoError(t, SetControl(ctx, s.Store, group, groups.Exclude, byOperator, "3"))
+	require.NoError(t, SetControl(ctx, s.Store, group, groups.Pause, groups.Control{SetBy: "ann"}, "3"))
+	require.NoError(t,
+		SetControl(ctx, s.Store, group, groups.Drain, groups.Control{ExpiresAt: time.Now().Add(time.Hour)}, "b"))
 	copyWithoutLeases(t, from, to)
 
 	copied := start(to)
-	mirror, err := copied.Watch(ctx, group, &WatchOptions{Checkpoints: true})
+	mirror, err := Watch(ctx, copied.Store, group, &WatchOptions{Checkpoints: true})
 	require.NoError(t, err)
 	defer mirror.Close()
-	all, err := copied.ListGroups(ctx)
+	all, err := ListGroups(ctx, copied.Store)
 	require.NoError(t, err)
 	reader := copied.NewReader(group)
 	_, err = reader.Read(ctx)
 	require.NoError(t, err)
-	for name, seen := range map[string]*Snapshot{"mirror": mirror.Snapshot(), "list": all[0], "reader": reader.Snapshot} {
+	views := map[string]*groups.Snapshot{"mirror": mirror.Snapshot(), "list": all[0], "reader": reader.Snapshot}
+	for name, seen := range views {
 		require.Empty(t, seen.Members, name)
 		require.Empty(t, seen.Graces, name)
 		require.Empty(t, seen.Failures, name)
@@ -75,9 +79,9 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 		require.Equal(t, []string{"3"}, slices.Collect(maps.Keys(seen.Controls.Excluded)), name)
 		require.Contains(t, seen.Controls.Paused, "3", name)
 		require.Contains(t, seen.Controls.Drained, "b", name)
-		require.False(t, seen.isInUse(), name)
+		require.False(t, isInUse(seen), name)
 	}
-	members, err := copied.ListMembers(ctx, group)
+	members, err := ListMembers(ctx, copied.Store, group)
 	require.NoError(t, err)
 	require.Empty(t, members)
 
@@ -86,7 +90,7 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 		Group: group, PartitionID: "2", OwnerID: "a", ETag: mirror.Snapshot().Ownerships["2"].ETag,
 	}})
 	require.NoError(t, copied.AwaitUnowned(ctx, group, []string{"2"}, nil, func(string, string) {}))
-	awaitMirror(t, mirror, func(s *Snapshot) bool { return len(s.Controls.Consumers) == 1 })
+	awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Controls.Consumers) == 1 })
 
 	reader.RepairLeases(ctx)
 	left, err := to.Get(ctx, copied.Keys.Group(group), clientv3.WithPrefix())
@@ -104,6 +108,6 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 		"assignment/a", "checkpoint/0", "control/changes", "control/consumer/a", "control/drain/b", "control/exclude/3/b",
 		"control/kind", "control/partitions", "control/pause/3", "ownership/2",
 	}, names)
-	_, err = copied.Join(ctx, group, Stream, memberNamed("a", "2"))
+	_, err = copied.Join(ctx, group, groups.Stream, memberNamed("a", "2"))
 	require.NoError(t, err)
 }

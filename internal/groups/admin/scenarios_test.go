@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"regexp"
@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -148,13 +149,15 @@ func TestScenario_ProcessDies(t *testing.T) {
 func TestScenario_OperatorDrainsMember(t *testing.T) {
 	s := newScenario(t)
 	a := s.process("a")
-	_, err := a.store.Join(harness.Context(t), s.group, Stream, MemberRecord{OwnerID: "a", Instance: "1", Weight: 1})
+	_, err := a.store.Join(harness.Context(t), s.group, groups.Stream,
+		groups.MemberRecord{OwnerID: "a", Instance: "1", Weight: 1})
 	require.NoError(t, err)
 	require.NoError(t, a.store.AddPartitions(harness.Context(t), s.group, []string{"1", "0"}))
 
 	operator := startStore(t, s.client, nil, nil)
 	require.NoError(t,
-		operator.SetControl(harness.Context(t), s.group, Drain, Control{Reason: "kernel update", SetBy: "ann"}, "a"))
+		SetControl(harness.Context(t), operator.Store, s.group, groups.Drain,
+			groups.Control{Reason: "kernel update", SetBy: "ann"}, "a"))
 	s.requireKeys(`
 		control/changes {}
 		control/drain/a {"reason":"kernel update","set_by":"ann"}
@@ -163,7 +166,7 @@ func TestScenario_OperatorDrainsMember(t *testing.T) {
 		member/a {"owner_id":"a","instance":"1","weight":1,"capacity":0} on the lease of a
 	`)
 
-	require.NoError(t, operator.RemoveControl(harness.Context(t), s.group, Drain, "a"))
+	require.NoError(t, RemoveControl(harness.Context(t), operator.Store, s.group, groups.Drain, "a"))
 	s.requireKeys(`
 		control/changes {}
 		control/kind {"kind":"stream"}

@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"maps"
@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // Each operation that finds the keys to delete in a range deletes its records, and leaves all other keys as they are.
@@ -110,12 +111,12 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 	requireDeleted(unleased...)
 	requireLogged(unleased...)
 
-	listed, err := s.ListForeign(ctx, group)
+	listed, err := ListForeign(ctx, s.Store, group)
 	require.NoError(t, err)
 	require.Len(t, listed, len(foreign))
 	_, err = reader.Read(ctx)
 	require.NoError(t, err)
-	require.NoError(t, s.DeleteGroup(ctx, reader.Snapshot))
+	require.NoError(t, DeleteGroup(ctx, s.Store, reader.Snapshot))
 	clear(records)
 	requireDeleted()
 }
@@ -132,7 +133,7 @@ func TestStore_LogsReplacedCorruptRecords(t *testing.T) {
 		require.NoError(t, err)
 	}
 	join(t, s, group, memberNamed("a", "1"))
-	require.NoError(t, s.KeepGrace(ctx, group, MemberRecord{OwnerID: "a"}, time.Second))
+	require.NoError(t, s.KeepGrace(ctx, group, groups.MemberRecord{OwnerID: "a"}, time.Second))
 	becomePlanner(t, s, group, "a")
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"0"}, nil, func(string, string) {}))
 	for _, name := range names {

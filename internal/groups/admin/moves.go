@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -32,8 +33,8 @@ type Move struct {
 // since, the oldest revision that etcd has not compacted. Records that cannot be decoded are returned as unowned.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) ListMoves(
-	ctx context.Context, group tenure.Group, partitionID string,
+func ListMoves(
+	ctx context.Context, s *groups.Store, group tenure.Group, partitionID string,
 ) (moves []Move, since int64, err error) {
 	p := validate.Group(group)
 	p.At("partitionID").Name("PartitionID", partitionID)
@@ -61,7 +62,7 @@ func (s *Store) ListMoves(
 	// Ask for all of the history. If some of it is compacted, etcd says where the rest starts.
 	since = 1
 	for {
-		moves, err = s.readHistory(ctx, h, since)
+		moves, err = readHistory(ctx, s, h, since)
 		compacted, isCompacted := errors.AsType[*compactedError](err)
 		if !isCompacted {
 			break
@@ -72,7 +73,7 @@ func (s *Store) ListMoves(
 
 	for i := max(1, len(moves)-maxExplained); i < len(moves); i++ {
 		if moves[i].ETag == "" {
-			s.explain(ctx, moves[i-1].OwnerID, moves[i:])
+			explain(ctx, s, moves[i-1].OwnerID, moves[i:])
 		}
 	}
 
@@ -85,11 +86,11 @@ const maxExplained = 100
 // explain sets the Reason of moves[0], which deleted owner's ownership, and its time if that is known. It infers who
 // deleted the ownership from the other records at that revision. If an operator then set the checkpoint, it adds that
 // to the Reason of the next move. It also sets the Error of a part that has failed permanently.
-func (s *Store) explain(ctx context.Context, owner string, moves []Move) {
+func explain(ctx context.Context, s *groups.Store, owner string, moves []Move) {
 	m := &moves[0]
 	next := &moves[min(1, len(moves)-1)]
 
-	found, err := s.readEvidence(ctx, owner, m, next.Revision)
+	found, err := readEvidence(ctx, s, owner, m, next.Revision)
 	if err != nil {
 		// The move stays unexplained, for example if etcd has just compacted that revision.
 		return
@@ -104,16 +105,16 @@ func (s *Store) explain(ctx context.Context, owner string, moves []Move) {
 		return c
 	}
 
-	controlOf := func(kv *mvccpb.KeyValue) Control {
-		c, _ := record.Decode[Control](kv.GetValue())
+	controlOf := func(kv *mvccpb.KeyValue) groups.Control {
+		c, _ := record.Decode[groups.Control](kv.GetValue())
 		return c
 	}
 
 	// If the member's record was deleted together with the ownership, its lease has expired or was revoked.
 	var gone string
 	if found.memberBefore != nil && found.member == nil {
-		member, _ := decodeMember(found.memberBefore.Value)
-		gone = whyGone(owner, member.Leaving)
+		member, _ := groups.DecodeMember(found.memberBefore.Value)
+		gone = groups.WhyGone(owner, member.Leaving)
 	}
 
 	written := checkpointOf(found.checkpoint)
@@ -158,7 +159,7 @@ type evidence struct {
 }
 
 // readEvidence reads the records around the deletion of owner's ownership. next is the revision of the next move.
-func (s *Store) readEvidence(ctx context.Context, owner string, deletion *Move, next int64) (evidence, error) {
+func readEvidence(ctx context.Context, s *groups.Store, owner string, deletion *Move, next int64) (evidence, error) {
 	group := deletion.Group
 	partition := deletion.PartitionID
 	at := deletion.Revision
@@ -175,8 +176,8 @@ func (s *Store) readEvidence(ctx context.Context, owner string, deletion *Move, 
 		{&found.checkpointBefore, checkpoint, at - 1},
 		{&found.member, member, at},
 		{&found.memberBefore, member, at - 1},
-		{&found.pause, s.Keys.Control(group, string(Pause), partition), at},
-		{&found.finished, s.Keys.Control(group, string(Finished), partition), at},
+		{&found.pause, s.Keys.Control(group, string(groups.Pause), partition), at},
+		{&found.finished, s.Keys.Control(group, string(groups.Finished), partition), at},
 		{&found.checkpointAtNext, checkpoint, next},
 	}
 
@@ -245,7 +246,7 @@ const (
 
 // readHistory reads a key's history since a revision. It uses a watch, because a Get at a revision returns only one
 // version, and does not show when the key was deleted.
-func (s *Store) readHistory(ctx context.Context, h history, since int64) ([]Move, error) {
+func readHistory(ctx context.Context, s *groups.Store, h history, since int64) ([]Move, error) {
 	return txn.Retry(ctx, s.Txn, func(ctx context.Context) ([]Move, error) {
 		// The watch needs a separate watch stream. A server reports progress for all watches of a watch stream
 		// together, and not while one of them waits for a future revision, as the watches of mirrors do.
@@ -298,7 +299,7 @@ func (s *Store) readHistory(ctx context.Context, h history, since int64) ([]Move
 			silence.Reset(maxSilence)
 			for _, e := range response.Events {
 				if e.Kv.ModRevision <= h.to {
-					moves = append(moves, s.moveOf(h.key, e))
+					moves = append(moves, moveOf(s, h.key, e))
 				}
 			}
 
@@ -312,7 +313,7 @@ func (s *Store) readHistory(ctx context.Context, h history, since int64) ([]Move
 	})
 }
 
-func (s *Store) moveOf(key string, e *clientv3.Event) Move {
+func moveOf(s *groups.Store, key string, e *clientv3.Event) Move {
 	// The key was built by Keys.Key.
 	group, _, partition, _ := s.Keys.Parse(key)
 	move := Move{Ownership: tenure.Ownership{Group: group, PartitionID: partition}, Revision: e.Kv.ModRevision}

@@ -1,4 +1,4 @@
-package groups
+package admin
 
 import (
 	"strconv"
@@ -11,11 +11,12 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// restarts is the number of members that come and go. It is more than [Snapshot].Gone holds.
-const restarts = maxDepartures + 10
+// restarts is the number of members that come and go. It is more than [groups.Snapshot].Gone holds.
+const restarts = groups.MaxDepartures + 10
 
 // comeAndGo lets members with the owner IDs "0", "1" and so on join and leave. It calls changed after each step.
 func comeAndGo(t *testing.T, client *clientv3.Client, s *stores, group tenure.Group, changed func()) {
@@ -38,11 +39,11 @@ func comeAndGo(t *testing.T, client *clientv3.Client, s *stores, group tenure.Gr
 }
 
 // requireLatestDepartures checks that a snapshot has forgotten the earliest members of comeAndGo, and only those.
-func requireLatestDepartures(t *testing.T, s *Snapshot) {
+func requireLatestDepartures(t *testing.T, s *groups.Snapshot) {
 	t.Helper()
-	require.Equal(t, maxDepartures, len(s.Gone)) //nolint:testifylint // Len would print all records.
+	require.Equal(t, groups.MaxDepartures, len(s.Gone)) //nolint:testifylint // Len would print all records.
 
-	for i := restarts - maxDepartures; i < restarts; i++ {
+	for i := restarts - groups.MaxDepartures; i < restarts; i++ {
 		require.Equal(t, strconv.Itoa(i), s.Gone[strconv.Itoa(i)].OwnerID)
 	}
 }
@@ -70,28 +71,14 @@ func TestMirror_KeepsOnlyLatestDepartures(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
 		s := startStore(t, client, nil)
 		group := harness.Group(t)
-		mirror, err := s.Watch(t.Context(), group, nil)
+		mirror, err := Watch(t.Context(), s.Store, group, nil)
 		require.NoError(t, err)
 
 		comeAndGo(t, client, s, group, func() {})
 
-		requireLatestDepartures(t, awaitMirror(t, mirror, func(s *Snapshot) bool {
+		requireLatestDepartures(t, awaitMirror(t, mirror, func(s *groups.Snapshot) bool {
 			_, hasSeenLast := s.Gone[strconv.Itoa(restarts-1)]
 			return hasSeenLast
 		}))
 	})
-}
-
-// A member with a fixed owner ID restarts again and again. That must not push out the others, or its own record.
-func TestDepartures_CountEachOwnerIDOnce(t *testing.T) {
-	t.Parallel()
-	gone := departures{records: make(map[string]MemberRecord)}
-
-	gone.add("once", MemberRecord{})
-	for range restarts {
-		gone.add("often", MemberRecord{})
-	}
-
-	require.Len(t, gone.records, 2)
-	require.Len(t, gone.order, 2)
 }

@@ -1,13 +1,13 @@
-package groups
+package admin
 
 import (
 	"maps"
-	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -19,8 +19,8 @@ type records struct {
 	revision int64
 	past     pastTracker
 	all      map[string]*mvccpb.KeyValue
-	gone     departures
-	view     *Snapshot // the cached snapshot; nil if the records have changed since
+	gone     groups.Departures
+	view     *groups.Snapshot // the cached snapshot; nil if the records have changed since
 }
 
 func newRecords(keys record.Keys, group tenure.Group) *records {
@@ -28,7 +28,7 @@ func newRecords(keys record.Keys, group tenure.Group) *records {
 		keys:  keys,
 		group: group,
 		all:   make(map[string]*mvccpb.KeyValue),
-		gone:  departures{records: make(map[string]MemberRecord)},
+		gone:  groups.Departures{Records: make(map[string]groups.MemberRecord)},
 	}
 }
 
@@ -47,22 +47,22 @@ func (r *records) apply(key string, kv *mvccpb.KeyValue) {
 	}
 
 	_, kind, name, _ := r.keys.Parse(key)
-	if m, err := decodeMember(r.all[key].GetValue()); kind == record.KindMember && err == nil {
-		r.gone.add(name, m)
+	if m, err := groups.DecodeMember(r.all[key].GetValue()); kind == record.KindMember && err == nil {
+		r.gone.Add(name, m)
 	}
 
 	delete(r.all, key)
 }
 
 // snapshot returns an immutable snapshot of the records.
-func (r *records) snapshot() *Snapshot {
+func (r *records) snapshot() *groups.Snapshot {
 	if r.view == nil {
-		r.view = newSnapshot(r.group, r.revision)
+		r.view = groups.NewSnapshot(r.group, r.revision)
 		r.view.Past = r.past.Past
-		r.view.Gone = maps.Clone(r.gone.records)
+		r.view.Gone = maps.Clone(r.gone.Records)
 		r.view.Foreign = r.areForeign()
 		for _, kv := range r.all {
-			r.view.set(r.keys, kv)
+			r.view.Set(r.keys, kv)
 		}
 	}
 
@@ -71,30 +71,20 @@ func (r *records) snapshot() *Snapshot {
 		later := *r.view
 		later.Revision = r.revision
 		later.Past = r.past.Past
-		later.changed = nil
+		later.SetChanged(nil)
 		r.view = &later
 	}
 
 	return r.view
 }
 
-// maxDepartures limits [Snapshot].Gone. Default owner IDs are new with each process, so a long-lived reader would
-// otherwise keep a record for every restart in the fleet.
-const maxDepartures = 1024
-
-// departures maintains [Snapshot].Gone.
-type departures struct {
-	records map[string]MemberRecord
-	order   []string // owner IDs, the latest departure last
-}
-
-// add notes that a member has left, and forgets the earliest departure if there are too many.
-func (d *departures) add(ownerID string, m MemberRecord) {
-	d.records[ownerID] = m
-	d.order = append(slices.DeleteFunc(d.order, func(id string) bool { return id == ownerID }), ownerID)
-
-	if len(d.order) > maxDepartures {
-		delete(d.records, d.order[0])
-		d.order = d.order[1:]
+// areForeign reports whether there are keys, but none of them is a record.
+func (r *records) areForeign() bool {
+	for _, kv := range r.all {
+		if groups.IsRecord(r.keys, kv) {
+			return false
+		}
 	}
+
+	return len(r.all) > 0
 }

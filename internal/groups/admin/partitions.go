@@ -1,0 +1,103 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
+)
+
+// RemovePartitions removes ids from a group's list of partitions, after they were removed from the stream. It ignores
+// ids that are not in the list, and keeps the checkpoints. A member whose source still lists a partition adds it back.
+//
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [groups.ErrOwned] if a partition has an owner, in which case
+// nothing was removed; [tenure.ErrCorruptRecord] if the list cannot be decoded; [tenure.ErrClosed]; ctx's error;
+// [tenure.ErrPermissionDenied].
+func RemovePartitions(ctx context.Context, s *groups.Store, group tenure.Group, ids []string) error {
+	p := validate.Group(group)
+	p.Names("ids", "PartitionID", ids)
+	if err := p.Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	removed := make(map[string]bool, len(ids))
+	for _, id := range ids {
+		removed[id] = true
+	}
+
+	pause := txn.NewBackoff()
+	for {
+		done, err := tryRemove(ctx, s, group, removed)
+		if done || err != nil {
+			return err
+		}
+
+		if pause.Wait(ctx) != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// tryRemove removes partitions from the list. done is false if the group has changed in the meantime.
+func tryRemove(ctx context.Context, s *groups.Store, group tenure.Group, removed map[string]bool) (done bool, err error) {
+	key := s.Keys.Control(group, groups.PartitionList)
+	found, err := s.Txn.Record(ctx, key)
+	if err != nil {
+		return false, err
+	}
+
+	known, err := groups.ReadPartitions(found)
+	if err != nil {
+		return false, err
+	}
+
+	left := slices.DeleteFunc(slices.Clone(known), func(id string) bool { return removed[id] })
+	if len(left) == len(known) {
+		return true, nil
+	}
+
+	ownerships := s.Keys.Key(group, record.KindOwnership, "")
+	listed, err := s.Txn.Get(ctx, ownerships, clientv3.WithPrefix())
+	if err != nil {
+		return false, err
+	}
+
+	owned := &groups.OwnedError{}
+	for _, kv := range listed.Kvs {
+		_, _, id, _ := s.Keys.Parse(string(kv.Key))
+
+		// Corrupt ownerships are unowned.
+		if o, _ := record.ReadOwnership(group, id, kv); removed[id] && o.OwnerID != "" {
+			owned.Ownerships = append(owned.Ownerships, o)
+		}
+	}
+
+	if len(owned.Ownerships) > 0 {
+		return false, owned
+	}
+
+	response, err := s.Txn.Commit(ctx,
+		[]clientv3.Cmp{
+			// If a member has added partitions since our read, we would drop them.
+			txn.Unchanged(key, found.GetModRevision()),
+			// If one of the partitions was claimed since our listing, we would remove it although it has an owner.
+			txn.NonePutSince(ownerships, listed.Header.Revision),
+		},
+		[]clientv3.Op{clientv3.OpPut(key, string(groups.EncodePartitions(left)))},
+		nil,
+	)
+
+	return err == nil && response.Succeeded, err
+}
