@@ -140,7 +140,7 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 		case found.Err != nil:
 			return d.failure(partition, found.Err)
 		case owner.ID == "" && !found.HasList:
-			waiting = fmt.Errorf("no member has joined under the prefix %q", d.store.Keys.Prefix)
+			waiting = fmt.Errorf("no member has joined under the prefix %q", d.store.Session.Keys.Prefix)
 		case owner.ID == "" && !found.Listed:
 			// Our copy of the list may be stale. Have it checked, so that a later call can succeed.
 			d.owners.SuspectList()

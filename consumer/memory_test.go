@@ -266,7 +266,7 @@ func heapAfterStart(t *testing.T, events, buffer int64, interval time.Duration) 
 		pass(3 * time.Second)
 
 		for _, id := range paused {
-			_, err := operator.Client.Delete(w.ctx, operator.Keys.Control(group, string(groups.Pause), id))
+			_, err := operator.Session.Client.Delete(w.ctx, operator.Session.Keys.Control(group, string(groups.Pause), id))
 			require.NoError(t, err)
 			pass(interval)
 		}

@@ -307,7 +307,7 @@ func (s *groupScope) noteCorrupt(since *groups.Snapshot, ids []string) error {
 		}
 
 		// A rewrite deletes the ownership too.
-		key := s.store.Keys.Key(s.group, record.KindOwnership, id)
+		key := s.store.Session.Keys.Key(s.group, record.KindOwnership, id)
 		unprinted[key] = since.Corrupt[key] != nil
 	}
 

@@ -187,7 +187,7 @@ func listGroups(ctx context.Context, store *groups.Store) ([]*groups.Snapshot, e
 // reportEtcd prints a banner if etcd is unusable for a fleet. The records still look healthy in that case, so the
 // banner is printed last, where it is most visible.
 func (a *app) reportEtcd(ctx context.Context, store *groups.Store, all ...*groups.Snapshot) {
-	banner := a.etcd.Check(ctx, store.Client).Banner(time.Now(), lists.Map(all, inspect.New)...)
+	banner := a.etcd.Check(ctx, store.Session.Client).Banner(time.Now(), lists.Map(all, inspect.New)...)
 	if banner.What != "" {
 		page := a.newPage(widthOf(a.stderr))
 		page.Findings([]inspect.Finding{banner})

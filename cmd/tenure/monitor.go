@@ -134,5 +134,5 @@ func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.
 }
 
 func (a *app) newPulse(store *groups.Store) *monitor.Pulse {
-	return monitor.NewPulse(func(ctx context.Context) inspect.Etcd { return a.etcd.Check(ctx, store.Client) })
+	return monitor.NewPulse(func(ctx context.Context) inspect.Etcd { return a.etcd.Check(ctx, store.Session.Client) })
 }

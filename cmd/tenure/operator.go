@@ -175,7 +175,7 @@ func (s *operation) checkEtcd() error {
 	ctx, cancel := context.WithTimeout(s.ctx, s.etcd.DialTimeout)
 	defer cancel()
 
-	if _, err := s.store.Txn.Record(ctx, s.store.KindKey(s.group)); err != nil {
+	if _, err := s.store.Session.Txn.Record(ctx, s.store.KindKey(s.group)); err != nil {
 		return &problem.Error{
 			Kind: problem.Etcd, What: "the " + s.flags.request + " was requested, but etcd does not report its result",
 			Err: err, Do: inspect.EtcdStatus(),

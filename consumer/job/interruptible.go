@@ -193,6 +193,6 @@ func (r *partRun) checkPosition(at tenure.Position) error {
 	}
 
 	problems := new(validate.Problems)
-	r.run.Records.Keys.CheckCheckpoint(problems.At("at"), checkpoint)
+	r.run.Records.Session.Keys.CheckCheckpoint(problems.At("at"), checkpoint)
 	return problems.Err()
 }

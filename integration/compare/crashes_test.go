@@ -15,6 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -85,7 +86,7 @@ func awaitLines(t *testing.T, printed io.Reader, n int) {
 // kill kills a process and returns the time of the kill.
 func (c *crash) kill(t *testing.T, process *exec.Cmd, owner string) time.Time {
 	t.Helper()
-	members, err := c.world.store.ListMembers(t.Context(), c.group)
+	members, err := admin.ListMembers(t.Context(), c.world.store.Store, c.group)
 	require.NoError(t, err)
 	for _, m := range members {
 		if m.OwnerID == owner && !c.locked {

@@ -176,8 +176,8 @@ func All() []Defect {
 `, ``),
 		}, Finder{"internal/groups", "TestPlanner_CannotAssignAfterReplacement"}},
 		{"A delayed copy of an assignment is applied", []build.Edit{
-			edit("internal/groups", "planner.go", `append(p.store.Txn.Limits.Nest(ops[:n]), p.put())`,
-				`p.store.Txn.Limits.Nest(ops[:n])`),
+			edit("internal/groups", "planner.go", `append(p.store.Session.Txn.Limits.Nest(ops[:n]), p.put())`,
+				`p.store.Session.Txn.Limits.Nest(ops[:n])`),
 			edit("internal/groups", "planner.go", `		p.fence = response.Revision`, ``),
 		}, Finder{"internal/groups", "TestPlanner_RejectsLateAssignment"}},
 		{"A planner that hangs keeps its lease", []build.Edit{
@@ -194,8 +194,8 @@ func All() []Defect {
 		}, Finder{"integration/placement", "TestPlanner_IsReplacedQuickly"}},
 		{"A member relies on its watch alone to learn of its assignment", []build.Edit{
 			edit("internal/groups", "assignment.go", `		if found != nil {
-			s.Go(`, `		if found != nil && found.ModRevision < 0 {
-			s.Go(`),
+			s.Session.Go(`, `		if found != nil && found.ModRevision < 0 {
+			s.Session.Go(`),
 		}, simulation},
 		{"When a checkpoint replaces others that wait to be sent, their callers get a response before it is stored",
 			[]build.Edit{

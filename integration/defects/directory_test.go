@@ -7,7 +7,7 @@ func directories() []Defect {
 	const groups = "internal/groups"
 	return []Defect{
 		{"A directory trusts a silent watch", []build.Edit{
-			edit(groups, "owners_verify.go", `o.store.Resync(errSilent)`, `_ = errSilent`),
+			edit(groups, "owners_verify.go", `o.store.Session.Resync(errSilent)`, `_ = errSilent`),
 		}, Finder{"balancer", "TestDirectory_DetectsSilentWatch"}},
 		{"A directory keeps owners that a new listing lacks", []build.Edit{
 			edit(groups, "owners.go", `o.owners = make(map[string]Owner, len(kvs))

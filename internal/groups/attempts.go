@@ -48,19 +48,19 @@ type Attempts struct {
 //
 // Errors: [tenure.ErrOwnershipLost]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known Attempts) (Attempts, error) {
-	key := s.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
-	checkpoint := s.Keys.Key(part.Group, record.KindCheckpoint, part.PartitionID)
+	key := s.Session.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
+	checkpoint := s.Session.Keys.Key(part.Group, record.KindCheckpoint, part.PartitionID)
 	begun := Attempts{
 		Count:   known.Count + 1,
 		Crashes: known.Crashes,
 		Error:   known.Error,
-		Running: s.NewID(),
+		Running: s.Session.NewID(),
 	}
 
 	result, err := s.commitOne(ctx, txn.Cond{
 		If: []clientv3.Cmp{
 			// If the part has moved, we would overwrite the next owner's count and make a call beside its own.
-			s.Fence(part),
+			s.Session.Fence(part),
 			// If an earlier owner has left attempts that we have not seen, we would start the count again.
 			txn.Unchanged(key, known.revision),
 		},
@@ -115,7 +115,7 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 //
 // Errors: ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, ended Attempts) (Attempts, error) {
-	key := s.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
+	key := s.Session.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
 	ended.revision = 0
 
 	end := clientv3.OpDelete(key)
@@ -141,7 +141,7 @@ func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, en
 
 // commitOne commits a condition. With an error, the result is zero.
 func (s *Store) commitOne(ctx context.Context, cond txn.Cond) (txn.Result, error) {
-	results, err := s.CommitEach(ctx, "attempts", []txn.Cond{cond})
+	results, err := s.Session.CommitEach(ctx, "attempts", []txn.Cond{cond})
 	if err != nil {
 		return txn.Result{}, err
 	}

@@ -31,19 +31,19 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
 
-	s.Log.Info("process is dead, releasing its partitions", zap.String("owner", dead.record.OwnerID),
+	s.Session.Log.Info("process is dead, releasing its partitions", zap.String("owner", dead.record.OwnerID),
 		zap.Time("started_at", dead.record.StartedAt))
 
 	// The dead process may have died before it had revoked the lease of its own predecessor. If it had none, this is
 	// lease 0, which etcd reports as gone.
 	replaced, _ := strconv.ParseInt(dead.record.Replaced, 16, 64)
 	for _, id := range []clientv3.LeaseID{dead.lease, clientv3.LeaseID(replaced)} {
-		_, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
-			return s.Client.Revoke(ctx, id)
+		_, err := txn.Retry(ctx, s.Session.Txn, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
+			return s.Session.Client.Revoke(ctx, id)
 		})
 
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
-			s.Log.Warn("lease of a dead process not revoked, partitions stay owned until it expires",
+			s.Session.Log.Warn("lease of a dead process not revoked, partitions stay owned until it expires",
 				zap.String("lease", fmt.Sprintf("%x", int64(id))), zap.Error(err))
 			return
 		}
@@ -56,7 +56,7 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 // revokeDeadPlanner revokes the planner's lease if the planner is a dead process with this owner id, so that a member
 // can become the planner. If that fails, the lease expires soon.
 func (s *Store) revokeDeadPlanner(ctx context.Context, group tenure.Group, ownerID string) {
-	found, err := s.Txn.Record(ctx, s.Keys.Key(group, record.KindPlanner, plannerName))
+	found, err := s.Session.Txn.Record(ctx, s.Session.Keys.Key(group, record.KindPlanner, plannerName))
 	if err != nil {
 		return
 	}
@@ -70,7 +70,7 @@ func (s *Store) revokeDeadPlanner(ctx context.Context, group tenure.Group, owner
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)
 	defer cancel()
 
-	if _, err := s.Client.Revoke(ctx, clientv3.LeaseID(found.Lease)); err != nil {
-		s.Log.Debug("lease of a dead planner not revoked", zap.Error(err))
+	if _, err := s.Session.Client.Revoke(ctx, clientv3.LeaseID(found.Lease)); err != nil {
+		s.Session.Log.Debug("lease of a dead planner not revoked", zap.Error(err))
 	}
 }

@@ -31,13 +31,13 @@ func aDeadMember(
 		granted, err := client.Grant(harness.Context(t), 600)
 		require.NoError(t, err)
 		leases[i] = granted.ID
-		ownership := s.Keys.Key(group, record.KindOwnership, strconv.Itoa(i))
+		ownership := s.Store.Session.Keys.Key(group, record.KindOwnership, strconv.Itoa(i))
 		_, err = client.Put(harness.Context(t), ownership, `{"owner_id":"a"}`, clientv3.WithLease(granted.ID))
 		require.NoError(t, err)
 	}
 	dead := memberNamed("a", "dead")
 	dead.Lock, dead.Replaced = lock.Name(), strconv.FormatInt(int64(leases[0]), 16)
-	key = s.Keys.Key(group, record.KindMember, "a")
+	key = s.Store.Session.Keys.Key(group, record.KindMember, "a")
 	_, err = client.Put(harness.Context(t), key, string(record.Encode(dead)), clientv3.WithLease(leases[1]))
 	require.NoError(t, err)
 	return key, leases[1]
@@ -90,7 +90,7 @@ func TestJoin_OnlySuccessorReplacesDeadPlanner(t *testing.T) {
 			}
 			granted, err := client.Grant(harness.Context(t), 600)
 			require.NoError(t, err)
-			key := s.Keys.Key(group, record.KindPlanner, plannerName)
+			key := s.Store.Session.Keys.Key(group, record.KindPlanner, plannerName)
 			planner := record.Encode(PlannerRecord{OwnerID: test.owner, Lock: lock.Name()})
 			_, err = client.Put(harness.Context(t), key, string(planner), clientv3.WithLease(granted.ID))
 			require.NoError(t, err)

@@ -83,13 +83,13 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
-	term, err := s.Term(ctx)
+	term, err := s.Session.Term(ctx)
 	if err != nil {
 		return err
 	}
@@ -102,23 +102,23 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 
 	// If a partition has moved by the time that the request arrives, we would overwrite the next owner's record.
 	for _, f := range failures {
-		key := s.Keys.Key(group, record.KindFailure, f.PartitionID)
+		key := s.Session.Keys.Key(group, record.KindFailure, f.PartitionID)
 		conds = append(conds, txn.Cond{
-			If:   []clientv3.Cmp{onLease(s.Keys.Key(group, record.KindOwnership, f.PartitionID), term.ID())},
+			If:   []clientv3.Cmp{onLease(s.Session.Keys.Key(group, record.KindOwnership, f.PartitionID), term.ID())},
 			Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(f)), clientv3.WithLease(term.ID()))},
 		})
 	}
 
 	// If the next owner has already published its own failure, we would delete that.
 	for _, id := range cleared {
-		key := s.Keys.Key(group, record.KindFailure, id)
+		key := s.Session.Keys.Key(group, record.KindFailure, id)
 		conds = append(conds, txn.Cond{
 			If:   []clientv3.Cmp{onLease(key, term.ID())},
 			Then: []clientv3.Op{clientv3.OpDelete(key)},
 		})
 	}
 
-	_, err = s.CommitEach(ctx, "failures", conds)
+	_, err = s.Session.CommitEach(ctx, "failures", conds)
 	return err
 }
 
@@ -128,13 +128,13 @@ func (s *Store) inheritSince(ctx context.Context, group tenure.Group, failures [
 	var read []*Failure
 	for i := range failures {
 		if f := &failures[i]; !f.Replaces {
-			key := s.Keys.Key(group, record.KindFailure, f.PartitionID)
+			key := s.Session.Keys.Key(group, record.KindFailure, f.PartitionID)
 			reads = append(reads, txn.Cond{Then: []clientv3.Op{clientv3.OpGet(key)}})
 			read = append(read, f)
 		}
 	}
 
-	known, err := s.CommitEach(ctx, "failures", reads)
+	known, err := s.Session.CommitEach(ctx, "failures", reads)
 	if err != nil {
 		return err
 	}

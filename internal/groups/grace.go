@@ -37,20 +37,20 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 		return err
 	}
 
-	entered, leave, err := s.Enter(ctx)
+	entered, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
-	term, err := s.Term(entered)
+	term, err := s.Session.Term(entered)
 	if err != nil {
 		return err
 	}
 
 	r := &graceRecord{
 		store:   s,
-		key:     s.Keys.Key(group, record.KindGrace, member.OwnerID),
+		key:     s.Session.Keys.Key(group, record.KindGrace, member.OwnerID),
 		command: member.Command,
 		// After a crash, both leases stop being renewed, but the grace starts only when the member's lease expires.
 		seconds: int64((term.TTL() + grace) / time.Second),
@@ -67,7 +67,7 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 	}
 
 	interval := term.TTL() / graceRenewalsPerTTL
-	s.Go(func() { r.keep(ctx, interval) })
+	s.Session.Go(func() { r.keep(ctx, interval) })
 
 	return nil
 }
@@ -92,7 +92,7 @@ type graceValue struct {
 func (r *graceRecord) keep(ctx context.Context, interval time.Duration) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	defer context.AfterFunc(r.store.Context(), stop)()
+	defer context.AfterFunc(r.store.Session.Context(), stop)()
 
 	for {
 		select {
@@ -106,7 +106,7 @@ func (r *graceRecord) keep(ctx context.Context, interval time.Duration) {
 		}
 
 		if err := r.put(ctx); err != nil && ctx.Err() == nil {
-			r.store.Log.Warn("grace lost (will retry)", zap.String("key", r.key), zap.Error(err))
+			r.store.Session.Log.Warn("grace lost (will retry)", zap.String("key", r.key), zap.Error(err))
 		}
 	}
 }
@@ -114,7 +114,7 @@ func (r *graceRecord) keep(ctx context.Context, interval time.Duration) {
 // put puts the record on a new lease.
 func (r *graceRecord) put(ctx context.Context) error {
 	s := r.store
-	granted, err := s.Txn.Grant(ctx, r.seconds)
+	granted, err := s.Session.Txn.Grant(ctx, r.seconds)
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (r *graceRecord) put(ctx context.Context) error {
 	put := clientv3.OpPut(r.key, string(value), clientv3.WithLease(granted))
 
 	last := &mvccpb.KeyValue{ModRevision: r.revision, Lease: int64(r.lease)}
-	r.revision, err = s.Change(ctx, r.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
+	r.revision, err = s.Session.Change(ctx, r.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
 		// The first put may replace the record of an earlier process. But if we were cut off from etcd and a successor has
 		// put its own record, we would move that to our lease, and the successor's grace would end with our process.
 		isFirstPut := r.lease == 0
@@ -154,7 +154,7 @@ func (r *graceRecord) renew(ctx context.Context) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	responses, err := r.store.Client.KeepAlive(ctx, r.lease)
+	responses, err := r.store.Session.Client.KeepAlive(ctx, r.lease)
 	if err != nil {
 		return false
 	}

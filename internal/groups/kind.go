@@ -69,7 +69,7 @@ func (s *Store) RestoreKind(group tenure.Group, kind Kind) clientv3.Op {
 }
 
 // KindKey returns the key of a group's kind.
-func (s *Store) KindKey(group tenure.Group) string { return s.Keys.Control(group, controlKind) }
+func (s *Store) KindKey(group tenure.Group) string { return s.Session.Keys.Control(group, controlKind) }
 
 func (p *Presence) kindKey() string { return p.store.KindKey(p.group) }
 

@@ -68,20 +68,20 @@ func (s *Store) SetLags(ctx context.Context, group tenure.Group, ownerID string,
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
-	term, err := s.Term(ctx)
+	term, err := s.Session.Term(ctx)
 	if err != nil {
 		return err
 	}
 
 	// We compare with etcd and not with our last write, because the record may have expired with an earlier lease.
-	key := s.Keys.Key(group, record.KindLag, ownerID)
-	found, err := s.Txn.Record(ctx, key)
+	key := s.Session.Keys.Key(group, record.KindLag, ownerID)
+	found, err := s.Session.Txn.Record(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -93,10 +93,10 @@ func (s *Store) SetLags(ctx context.Context, group tenure.Group, ownerID string,
 		return nil
 	}
 
-	_, err = s.Txn.Commit(ctx,
+	_, err = s.Session.Txn.Commit(ctx,
 		[]clientv3.Cmp{
 			// If another process has joined with our owner id, we would replace its figures.
-			onLease(s.Keys.Key(group, record.KindMember, ownerID), term.ID()),
+			onLease(s.Session.Keys.Key(group, record.KindMember, ownerID), term.ID()),
 			// If this request is delayed until after our next one, it would replace newer figures.
 			txn.Unchanged(key, found.GetModRevision()),
 		},

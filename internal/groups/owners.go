@@ -44,15 +44,15 @@ type Owners struct {
 func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, error) {
 	o := &Owners{
 		store:           s,
-		ownershipPrefix: s.Keys.Key(group, record.KindOwnership, ""),
-		listKey:         s.Keys.Control(group, controlPartitions),
-		plannerKey:      s.Keys.Key(group, record.KindPlanner, plannerName),
+		ownershipPrefix: s.Session.Keys.Key(group, record.KindOwnership, ""),
+		listKey:         s.Session.Keys.Control(group, controlPartitions),
+		plannerKey:      s.Session.Keys.Key(group, record.KindPlanner, plannerName),
 		changed:         make(chan struct{}),
 	}
 
 	// The first change is the listing, or the error that has prevented it.
 	first := o.changed
-	if !s.Go(o.follow) {
+	if !s.Session.Go(o.follow) {
 		return nil, tenure.ErrClosed
 	}
 
@@ -66,15 +66,15 @@ func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, e
 		return nil, err
 	}
 
-	s.Go(o.verify)
+	s.Session.Go(o.verify)
 	return o, nil
 }
 
 func (o *Owners) follow() {
-	ctx := o.store.Context()
+	ctx := o.store.Session.Context()
 
 	// Kinds are sorted, so this range covers the ownerships, but not the checkpoints.
-	err := o.store.Follow(ctx, session.Feed{
+	err := o.store.Session.Follow(ctx, session.Feed{
 		From: o.listKey, To: o.plannerKey + "\x00",
 		Reset: o.reset, Apply: o.apply,
 	})
@@ -92,7 +92,7 @@ func (o *Owners) follow() {
 
 	// Before the first listing, WatchOwners returns the error instead.
 	if wasListed && ctx.Err() == nil {
-		o.store.Log.Error("directory stopped", zap.Error(err))
+		o.store.Session.Log.Error("directory stopped", zap.Error(err))
 	}
 }
 

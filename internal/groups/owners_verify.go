@@ -70,13 +70,13 @@ func (o *Owners) SuspectList() { o.suspects.add(o.listKey) }
 
 // verify relists the records if one of them differs from etcd, and the watch does not deliver the change.
 func (o *Owners) verify() {
-	ctx := o.store.Context()
+	ctx := o.store.Session.Context()
 	var outdated map[string]int64
 	readAt := time.Now()
 	for retry.Sleep(ctx, verifyInterval) == nil {
 		// The previous read found these keys outdated, and the watch has had a whole interval to deliver them.
 		if o.hasAny(outdated) {
-			o.store.Resync(errSilent)
+			o.store.Session.Resync(errSilent)
 			outdated = nil
 			continue
 		}
@@ -104,7 +104,7 @@ func (o *Owners) findOutdated(ctx context.Context, keys []string) map[string]int
 
 	o.mu.RUnlock()
 
-	results := o.store.Txn.CommitAll(ctx, reads)
+	results := o.store.Session.Txn.CommitAll(ctx, reads)
 	for i, key := range keys {
 		if results[i].Err != nil || results[i].Record(0).GetModRevision() == local[key] {
 			delete(local, key)

@@ -68,7 +68,7 @@ func TestAddPartitions_ConcurrentCallsLoseNothing(t *testing.T) {
 	proxy.Heal(faultproxy.DropHeld)
 
 	s := startStore(t, direct, nil, nil)
-	key := s.Keys.Key(group, record.KindControl, controlPartitions)
+	key := s.Store.Session.Keys.Key(group, record.KindControl, controlPartitions)
 	last := recordAt(t, direct, key)
 	require.Zero(t, last.Lease)
 	all, err := decodePartitions(last.Value)
@@ -114,7 +114,7 @@ func TestAddPartitions_RejectsOversizedList(t *testing.T) {
 			client := etcdtest.Start(t, func(cfg *embed.Config) { cfg.MaxRequestBytes = test.limit }).Client(t)
 			s, group := startStore(t, client, nil, nil), harness.Group(t)
 			require.NoError(t, s.AddPartitions(harness.Context(t), group, harness.Partitions(100)))
-			before := recordAt(t, client, s.Keys.Key(group, record.KindControl, controlPartitions))
+			before := recordAt(t, client, s.Store.Session.Keys.Key(group, record.KindControl, controlPartitions))
 			long := make([]string, 3000)
 			for i := range long {
 				long[i] = fmt.Sprint(strings.Repeat("p", 1000), i)
@@ -134,7 +134,7 @@ func TestAddPartitions_PreservesCorruptList(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
-	key := s.Keys.Key(group, record.KindControl, controlPartitions)
+	key := s.Store.Session.Keys.Key(group, record.KindControl, controlPartitions)
 	_, err := client.Put(harness.Context(t), key, `{"partitions":["0",1]}`)
 	require.NoError(t, err)
 	before := recordAt(t, client, key)

@@ -19,14 +19,14 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
 	paused, err = s.putIfOwned(ctx, paused, func(o tenure.Ownership, control Control) clientv3.Op {
-		return clientv3.OpPut(s.Keys.Control(o.Group, string(Pause), o.PartitionID), string(record.Encode(control)))
+		return clientv3.OpPut(s.Session.Keys.Control(o.Group, string(Pause), o.PartitionID), string(record.Encode(control)))
 	})
 
 	if err == nil && len(paused) == 0 {
@@ -40,12 +40,12 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) IsPaused(ctx context.Context, group tenure.Group, partition string) (bool, error) {
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer leave()
 
-	control, err := s.Txn.Record(ctx, s.Keys.Control(group, string(Pause), partition))
+	control, err := s.Session.Txn.Record(ctx, s.Session.Keys.Control(group, string(Pause), partition))
 	return control != nil, err
 }

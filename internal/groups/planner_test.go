@@ -288,14 +288,14 @@ func TestReader_FollowsChanges(t *testing.T) {
 func changeGroup(t *testing.T, client *clientv3.Client, s *stores, group tenure.Group, random *rand.Rand) {
 	t.Helper()
 	name := strconv.Itoa(random.IntN(4))
-	key, value := s.Keys.Key(group, record.KindMember, name), string(record.Encode(memberNamed(name, "i")))
+	key, value := s.Store.Session.Keys.Key(group, record.KindMember, name), string(record.Encode(memberNamed(name, "i")))
 	switch random.IntN(4) {
 	case 0:
-		key, value = s.Keys.Key(group, record.KindGrace, name), `{"seconds":1}`
+		key, value = s.Store.Session.Keys.Key(group, record.KindGrace, name), `{"seconds":1}`
 	case 1:
-		key, value = s.Keys.Key(group, record.KindControl, record.ControlName(string(Pause), name)), `{}`
+		key, value = s.Store.Session.Keys.Key(group, record.KindControl, record.ControlName(string(Pause), name)), `{}`
 	case 2:
-		key, value = s.Keys.Key(group, record.KindControl, record.ControlName(string(Exclude), name, "1")), `{}`
+		key, value = s.Store.Session.Keys.Key(group, record.KindControl, record.ControlName(string(Exclude), name, "1")), `{}`
 	}
 	if random.IntN(2) == 0 {
 		_, err := client.Delete(harness.Context(t), key)

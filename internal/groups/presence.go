@@ -83,7 +83,7 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member 
 		return nil, err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member 
 		store:    s,
 		group:    group,
 		kind:     kind,
-		key:      s.Keys.Key(group, record.KindMember, member.OwnerID),
+		key:      s.Session.Keys.Key(group, record.KindMember, member.OwnerID),
 		ownerID:  member.OwnerID,
 		process:  member.Process,
 		changing: semaphore.NewWeighted(1),
@@ -126,10 +126,10 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member 
 
 // tryJoin puts the record, and has the store move it to each later lease.
 func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
-	p.store.Attach(p)
+	p.store.Session.Attach(p)
 	err := p.put(ctx, term)
 	if err != nil {
-		p.store.Detach(p)
+		p.store.Session.Detach(p)
 	}
 
 	p.joined = p.revision
@@ -154,7 +154,7 @@ func (p *Presence) onTerm(ctx context.Context, request func(context.Context, *le
 func (p *Presence) onCurrentTerm(
 	ctx context.Context, request func(context.Context, *lease.Term) error,
 ) (*lease.Term, error) {
-	term, release, err := p.store.HoldTerm(ctx)
+	term, release, err := p.store.Session.HoldTerm(ctx)
 	if err != nil {
 		return term, err
 	}
@@ -236,7 +236,7 @@ func (p *Presence) change(
 			return 0, err
 		}
 
-		result, err := p.store.Txn.Commit(ctx,
+		result, err := p.store.Session.Txn.Commit(ctx,
 			append(kind.If, txn.Unchanged(p.key, found.GetModRevision())),
 			append(kind.Then, ops...),
 			[]clientv3.Op{clientv3.OpGet(p.key), clientv3.OpGet(p.kindKey())},
@@ -261,7 +261,7 @@ func (p *Presence) change(
 // [tenure.ErrClosed]; ctx's error, after which the record may have changed or may still change;
 // [tenure.ErrPermissionDenied].
 func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error {
-	ctx, leave, err := p.store.Enter(ctx)
+	ctx, leave, err := p.store.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -284,7 +284,7 @@ func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. In any case etcd deletes the record with the
 // lease.
 func (p *Presence) Leave(ctx context.Context) error {
-	ctx, leave, err := p.store.Enter(ctx)
+	ctx, leave, err := p.store.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -301,12 +301,12 @@ func (p *Presence) Leave(ctx context.Context) error {
 	}
 
 	p.left = true
-	p.store.Detach(p)
+	p.store.Session.Detach(p)
 
 	// If our lease has expired and another process has joined with the same owner id, an unconditional deletion would
 	// remove its record. So would a delayed copy. Change deletes only the revision that we have recognized as ours.
 	last := &mvccpb.KeyValue{ModRevision: p.revision, Value: record.Encode(p.member)}
-	_, err = p.store.Change(ctx, p.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
+	_, err = p.store.Session.Change(ctx, p.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
 		stored, err := DecodeMember(found.GetValue())
 		if err != nil || stored.Instance != p.member.Instance {
 			return nil, nil //nolint:nilerr // The record is deleted, or belongs to another process.
@@ -361,7 +361,7 @@ func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 	}
 
 	if errors.Is(err, ErrOwnerInUse) {
-		p.store.Log.Error("another process has joined with the same owner id while this one had no lease",
+		p.store.Session.Log.Error("another process has joined with the same owner id while this one had no lease",
 			zap.Stringer("group", p.group), zap.String("owner", p.member.OwnerID), zap.Error(err))
 
 		// Continue without a record. That is safe, because claims decide which process owns which partition.
@@ -416,7 +416,7 @@ func (s *leaseSample) renewed(ttl int64, asked time.Time) bool {
 // checkExpiry returns other as the error if its process is renewing its lease.
 func (s *Store) checkExpiry(ctx context.Context, other *OwnerInUseError, first *leaseSample) error {
 	if first.lease == 0 {
-		s.Log.Info("owner id in use; waiting to see whether its process is alive",
+		s.Session.Log.Info("owner id in use; waiting to see whether its process is alive",
 			zap.String("owner", other.Member.OwnerID), zap.Time("started_at", other.Member.StartedAt))
 	}
 
@@ -431,8 +431,8 @@ func (s *Store) checkExpiry(ctx context.Context, other *OwnerInUseError, first *
 // isRenewed reports whether a lease was renewed since the first sample, which it takes if necessary.
 func (s *Store) isRenewed(ctx context.Context, id clientv3.LeaseID, first *leaseSample) (bool, error) {
 	asked := time.Now()
-	response, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
-		return s.Client.TimeToLive(ctx, id)
+	response, err := txn.Retry(ctx, s.Session.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
+		return s.Session.Client.TimeToLive(ctx, id)
 	})
 
 	if err != nil {

@@ -86,7 +86,7 @@ func isGone(kv *mvccpb.KeyValue) bool { return kv == nil }
 
 func leaseOf(t *testing.T, s *stores) clientv3.LeaseID {
 	t.Helper()
-	term, err := s.Keeper.Term(harness.Context(t))
+	term, err := s.Store.Session.Keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 	return term.ID()
 }
@@ -145,11 +145,11 @@ func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) 
 	group := harness.Group(t)
 	group.Name = rand.Text()
 	first := startMember(t, client, ttl)
-	term, err := first.Keeper.Term(harness.Context(t))
+	term, err := first.Store.Session.Keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 	require.Equal(t, ttl, term.TTL())
 	join(t, first, group, memberNamed("a", "first"))
-	key := first.Keys.Key(group, record.KindMember, "a")
+	key := first.Store.Session.Keys.Key(group, record.KindMember, "a")
 	before := recordAt(t, client, key)
 	second := startMember(t, client, 10*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -182,7 +182,7 @@ func TestJoin_WaitsForDeadDuplicate(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
-	key := s.Keys.Key(group, record.KindMember, "a")
+	key := s.Store.Session.Keys.Key(group, record.KindMember, "a")
 	for _, ttl := range []int64{1, 2, 4} {
 		leftBehind(t, client, key, ttl)
 		before := recordAt(t, client, key)
@@ -203,7 +203,7 @@ func TestJoin_DoesNotMistakeElectionForRenewal(t *testing.T) {
 	lines := make(lineChannel, 100)
 	log := zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), lines, zap.InfoLevel))
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), &etcdstore.Options{Logger: log})
-	key := s.Keys.Key(group, record.KindMember, "a")
+	key := s.Store.Session.Keys.Key(group, record.KindMember, "a")
 	id := leftBehind(t, client, key, 5)
 	var err error
 	var joining sync.WaitGroup
@@ -234,7 +234,7 @@ func TestJoin_ReplacesCorruptOrUnleasedRecord(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
-	key := s.Keys.Key(group, record.KindMember, "a")
+	key := s.Store.Session.Keys.Key(group, record.KindMember, "a")
 	granted, err := client.Grant(harness.Context(t), 600)
 	require.NoError(t, err)
 	mirrored := memberNamed("a", "mirrored")
@@ -258,7 +258,7 @@ func TestPresence_UpdateRecreatesDeletedRecord(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
-	key := s.Keys.Key(group, record.KindMember, "a")
+	key := s.Store.Session.Keys.Key(group, record.KindMember, "a")
 	p := join(t, s, group, memberNamed("a", "i"))
 	_, err := client.Delete(harness.Context(t), key)
 	require.NoError(t, err)
@@ -291,7 +291,7 @@ func TestPresence_MovesToNewLeaseBeforePartitions(t *testing.T) {
 	gone := join(t, s, group, memberNamed("b", "i"))
 	require.NoError(t, gone.Leave(harness.Context(t)))
 	won := claimAll(t, s, harness.Claims(group, "a", harness.Partitions(20)))
-	old, err := s.Keeper.Term(harness.Context(t))
+	old, err := s.Store.Session.Keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 	canary, err := client.Put(harness.Context(t), "/canary", "", clientv3.WithLease(old.ID()))
 	require.NoError(t, err)
@@ -319,7 +319,7 @@ func TestPresence_MovesToNewLeaseBeforePartitions(t *testing.T) {
 		}
 	}
 	require.Len(t, moved, 1+len(won))
-	require.Equal(t, s.Keys.Key(group, record.KindMember, "a"), moved[0])
+	require.Equal(t, s.Store.Session.Keys.Key(group, record.KindMember, "a"), moved[0])
 	require.NoError(t, p.Update(harness.Context(t), func(m *MemberRecord) { m.Weight = 2 }))
 	require.NoError(t, p.Leave(harness.Context(t)))
 	require.Nil(t, recordAt(t, client, moved[0]))
@@ -333,7 +333,7 @@ func TestPresence_YieldsToSuccessorAfterExpiry(t *testing.T) {
 	direct := cluster.Client(t)
 	proxy := faultproxy.New(t, cluster.Node(0).Address())
 	s := startMember(t, etcdtest.NewClient(t, []string{"http://" + proxy.Addr()}, network.FastReconnect), time.Second)
-	key := s.Keys.Key(group, record.KindMember, "a")
+	key := s.Store.Session.Keys.Key(group, record.KindMember, "a")
 	p := join(t, s, group, memberNamed("a", "first"))
 	old := leaseOf(t, s)
 	proxy.Cut()
@@ -353,7 +353,7 @@ func TestPresence_WaitsForNewLease(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 3*time.Second)
-	key := s.Keys.Key(group, record.KindMember, "a")
+	key := s.Store.Session.Keys.Key(group, record.KindMember, "a")
 	lose := func() clientv3.LeaseID {
 		id := leaseOf(t, s)
 		_, err := client.Revoke(harness.Context(t), id)
@@ -380,7 +380,8 @@ func (d *distant) unansweredPut(t *testing.T, key string, call func()) (returned
 	t.Helper()
 
 	// Without a kind, the first request of a join would put nothing.
-	_, err := d.direct.Put(harness.Context(t), d.Keys.Control(d.group, controlKind), encodeKind(Stream))
+	_, err := d.direct.Put(harness.Context(t), d.stores.Store.Session.Keys.Control(d.group, controlKind),
+		encodeKind(Stream))
 	require.NoError(t, err)
 
 	before := recordAt(t, d.direct, key)
@@ -396,7 +397,7 @@ func (d *distant) unansweredPut(t *testing.T, key string, call func()) (returned
 func TestJoin_RetriesAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.Keys.Key(d.group, record.KindMember, "a")
+	key := d.stores.Store.Session.Keys.Key(d.group, record.KindMember, "a")
 	var err error
 	var p *Presence
 	returned := d.unansweredPut(t, key, func() {
@@ -415,7 +416,7 @@ func TestJoin_RetriesAfterLostResponse(t *testing.T) {
 func TestJoin_OwnAbandonedRecordIsNotDuplicate(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.Keys.Key(d.group, record.KindMember, "a")
+	key := d.stores.Store.Session.Keys.Key(d.group, record.KindMember, "a")
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
@@ -432,7 +433,7 @@ func TestJoin_OwnAbandonedRecordIsNotDuplicate(t *testing.T) {
 func TestPresence_LeaveAfterUnknownUpdateOutcome(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.Keys.Key(d.group, record.KindMember, "a")
+	key := d.stores.Store.Session.Keys.Key(d.group, record.KindMember, "a")
 	p := join(t, d.stores, d.group, memberNamed("a", "i"))
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
@@ -451,7 +452,7 @@ func TestJoin_ReturnsWhenStoreCloses(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
-	leftBehind(t, client, s.Keys.Key(group, record.KindMember, "a"), 600)
+	leftBehind(t, client, s.Store.Session.Keys.Key(group, record.KindMember, "a"), 600)
 	errs := make(chan error, 1)
 	go func() {
 		_, err := s.Join(context.Background(), group, Stream, memberNamed("a", "i"))

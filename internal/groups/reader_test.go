@@ -32,7 +32,7 @@ func TestReader_EqualsFreshRead(t *testing.T) {
 		lost := false
 		for range 1000 {
 			for range random.IntN(4) {
-				e := changeRecord(t, client, s.Keys.Group(group), granted.ID, random)
+				e := changeRecord(t, client, s.Store.Session.Keys.Group(group), granted.ID, random)
 				if random.IntN(10) == 0 {
 					lost = true
 				} else if e != nil {
@@ -101,7 +101,7 @@ func allocationsPerPart(t *testing.T, earlier int) (allocations float64) {
 		parts := 0
 		finish := func() {
 			parts++
-			key := s.Keys.Control(group, string(Finished), strconv.Itoa(parts))
+			key := s.Store.Session.Keys.Control(group, string(Finished), strconv.Itoa(parts))
 			kv := &mvccpb.KeyValue{Key: []byte(key), Value: []byte("{}"), ModRevision: reader.Revision + 1}
 			reader.collect([]*clientv3.Event{{Type: clientv3.EventTypePut, Kv: kv}})
 		}
@@ -176,7 +176,7 @@ func TestReader_DropsEventsFromBeforeRestore(t *testing.T) {
 			require.NoError(t, err)
 		}
 
-		key := s.Keys.Control(group, controlPartitions)
+		key := s.Store.Session.Keys.Control(group, controlPartitions)
 		putAndRead(key, `{"partitions":["0","1"]}`)
 		lost := &mvccpb.KeyValue{Key: []byte(key), Value: []byte(`{"partitions":["0"]}`), ModRevision: r.Revision + 3}
 		r.collect([]*clientv3.Event{{Kv: lost}})

@@ -95,7 +95,7 @@ func (s *Store) RewriteRecords(
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, option
 			p.Add("Group", c.Group.String(), since.Group.String()+", the snapshot's")
 		}
 
-		s.Keys.CheckCheckpoint(p, c)
+		s.Session.Keys.CheckCheckpoint(p, c)
 		if seen[c.PartitionID] {
 			p.Add("PartitionID", c.PartitionID, "each partition once")
 		}
@@ -175,13 +175,13 @@ func (s *Store) rewriteSome(
 			finished:      target.Finished,
 			attempts:      target.Attempts,
 			owner:         since.Ownerships[c.PartitionID],
-			writeID:       s.NewID(),
-			ownershipKey:  s.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
-			checkpointKey: s.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
+			writeID:       s.Session.NewID(),
+			ownershipKey:  s.Session.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
+			checkpointKey: s.Session.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
 		}
 	}
 
-	n, response, err := s.Txn.CommitSome(ctx, len(all), func(n int) txn.Cond {
+	n, response, err := s.Session.Txn.CommitSome(ctx, len(all), func(n int) txn.Cond {
 		var read []clientv3.Op
 		var taken []tenure.Ownership
 		cond := txn.Cond{Then: slices.Clone(options.Ops), Else: func() []clientv3.Op { return read }}
@@ -233,7 +233,7 @@ func (s *Store) reportOvertaken(response txn.Result, since *Snapshot, report fun
 		for _, kv := range append(op.GetResponseDeleteRange().GetPrevKvs(), op.GetResponsePut().GetPrevKv()) {
 			if kv.GetModRevision() > since.Revision {
 				// The key is our own, and members write valid checkpoints.
-				_, _, partition, _ := s.Keys.Parse(string(kv.Key))
+				_, _, partition, _ := s.Session.Keys.Parse(string(kv.Key))
 				replaced, _ := record.ReadCheckpoint(since.Group, partition, kv)
 				report(replaced)
 			}
@@ -260,7 +260,7 @@ func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
 	if r.owner.OwnerID != "" {
 		// The owner writes checkpoints constantly, so only the ownership must be unchanged. The transaction deletes it,
 		// which fences the owner's later writes and delayed copies of the transaction.
-		return []clientv3.Cmp{s.Fence(r.owner)}
+		return []clientv3.Cmp{s.Session.Fence(r.owner)}
 	}
 
 	// A record may have been deleted since, which changes nothing for an unowned partition. So do not compare for
@@ -290,7 +290,7 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 
 	// If a call has begun since the snapshot, there is a record that the snapshot lacks, so in a running job we always
 	// delete it.
-	attempts := s.Keys.Control(since.Group, record.ControlAttempts, id)
+	attempts := s.Session.Keys.Control(since.Group, record.ControlAttempts, id)
 	switch {
 	case r.attempts != nil:
 		ops = append(ops, clientv3.OpPut(attempts, string(record.Encode(r.attempts))))
@@ -298,7 +298,7 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 		ops = append(ops, clientv3.OpDelete(attempts))
 	}
 
-	finished := s.Keys.Control(since.Group, string(Finished), id)
+	finished := s.Session.Keys.Control(since.Group, string(Finished), id)
 	switch {
 	case r.finished != nil && *r.finished == Control{}:
 		// As a member writes it for a part that is done.
@@ -315,9 +315,9 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 // KeysOfRecords returns the keys of a partition's [PartitionRecords].
 func (s *Store) KeysOfRecords(group tenure.Group, partition string) []string {
 	return []string{
-		s.Keys.Key(group, record.KindCheckpoint, partition),
-		s.Keys.Control(group, string(Finished), partition),
-		s.Keys.Control(group, record.ControlAttempts, partition),
+		s.Session.Keys.Key(group, record.KindCheckpoint, partition),
+		s.Session.Keys.Control(group, string(Finished), partition),
+		s.Session.Keys.Control(group, record.ControlAttempts, partition),
 	}
 }
 

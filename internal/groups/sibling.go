@@ -24,7 +24,7 @@ var ErrAlreadyMember = errors.New("this process is already a member of the group
 //
 // Errors: [ErrAlreadyMember]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) error {
-	ctx, leave, err := p.store.Enter(ctx)
+	ctx, leave, err := p.store.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,8 @@ func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clie
 		among = ""
 	}
 
-	found, err := p.store.Txn.Get(ctx, p.store.Keys.Key(p.group, record.KindMember, among), clientv3.WithPrefix())
+	found, err := p.store.Session.Txn.Get(ctx, p.store.Session.Keys.Key(p.group, record.KindMember, among),
+		clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}

@@ -35,9 +35,9 @@ func TestPlanner_TurnFailsAfterTallyChange(t *testing.T) {
 		put := func(stream, value string, lease clientv3.LeaseID) string {
 			sibling := group
 			sibling.Stream = stream
-			_, err := client.Put(ctx, s.Keys.Tally(sibling), value, clientv3.WithLease(lease))
+			_, err := client.Put(ctx, s.Store.Session.Keys.Tally(sibling), value, clientv3.WithLease(lease))
 			require.NoError(t, err)
-			return s.Keys.Tally(sibling)
+			return s.Store.Session.Keys.Tally(sibling)
 		}
 		key := put("live", `{"pods":{"a":2}}`, granted.ID)
 		put("copied", `{"pods":{"a":3}}`, clientv3.NoLease)

@@ -45,8 +45,8 @@ func TestStore_StartsWatchesAfterTokenInvalidation(t *testing.T) {
 	require.ErrorContains(t, refused.Err(), "invalid auth token")
 
 	listed, feeds, free := make(chan bool, 9), make(chan bool, 9), make(chan bool, 9)
-	s.Go(func() {
-		_ = s.Follow(s.Context(), session.Feed{
+	s.Store.Session.Go(func() {
+		_ = s.Store.Session.Follow(s.Store.Session.Context(), session.Feed{
 			From: "/n", To: "/o",
 			Reset: func([]*mvccpb.KeyValue, int64) { listed <- true },
 			Apply: func([]*clientv3.Event, int64) { feeds <- true },

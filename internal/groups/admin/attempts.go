@@ -17,14 +17,14 @@ import (
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func EndDelay(ctx context.Context, s *groups.Store, since *groups.Snapshot, part string) (ended bool, err error) {
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer leave()
 
-	key := s.Keys.Control(since.Group, record.ControlAttempts, part)
-	stored, err := s.Txn.Record(ctx, key)
+	key := s.Session.Keys.Control(since.Group, record.ControlAttempts, part)
+	stored, err := s.Session.Txn.Record(ctx, key)
 	if err != nil {
 		return false, err
 	}
@@ -43,10 +43,10 @@ func EndDelay(ctx context.Context, s *groups.Store, since *groups.Snapshot, part
 	// record, so the compare fails.
 	ops := []clientv3.Op{
 		clientv3.OpPut(key, string(record.Encode(attempts))),
-		clientv3.OpDelete(s.Keys.Key(since.Group, record.KindOwnership, part)),
+		clientv3.OpDelete(s.Session.Keys.Key(since.Group, record.KindOwnership, part)),
 	}
 
-	_, err = s.CommitEach(ctx, "attempts", []txn.Cond{{
+	_, err = s.Session.CommitEach(ctx, "attempts", []txn.Cond{{
 		If:   []clientv3.Cmp{txn.Unchanged(key, stored.ModRevision)},
 		Then: append(ops, s.AlertOwners([]tenure.Ownership{since.Ownerships[part]})...),
 	}})

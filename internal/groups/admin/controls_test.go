@@ -95,12 +95,12 @@ func TestControl_LateRequestDoesNotUndoRemoval(t *testing.T) {
 	require.NoError(t, RemoveControl(harness.Context(t), other.Store, group, groups.Cordon, "nobody"))
 	road := network.NewRoute(t, cluster)
 	s := startStore(t, road.Client, nil, nil)
-	key := s.Keys.Key(group, record.KindControl, groups.ControlChanges)
-	latest, err := s.Txn.Get(harness.Context(t), key)
+	key := s.Store.Session.Keys.Key(group, record.KindControl, groups.ControlChanges)
+	latest, err := s.Store.Session.Txn.Get(harness.Context(t), key)
 	require.NoError(t, err)
 	require.Len(t, latest.Kvs, 1)
-	road.Hold(s.Txn)
-	control := s.Keys.Group(group) + string(record.KindControl) + "/cordon/a"
+	road.Hold(s.Store.Session.Txn)
+	control := s.Store.Session.Keys.Group(group) + string(record.KindControl) + "/cordon/a"
 	op := func(string) clientv3.Op {
 		return clientv3.OpPut(control, string(record.Encode(groups.Control{Reason: reason})))
 	}
@@ -112,11 +112,11 @@ func TestControl_LateRequestDoesNotUndoRemoval(t *testing.T) {
 	road.LoseConnection()
 	require.NoError(t, <-set, "a second copy has set it")
 	<-arrived
-	require.NotNil(t, recordAt(t, other.Client, control))
+	require.NotNil(t, recordAt(t, other.Store.Session.Client, control))
 	require.NoError(t, RemoveControl(harness.Context(t), other.Store, group, groups.Cordon, "a"))
 	road.Deliver()
 	<-arrived
-	require.Nil(t, recordAt(t, other.Client, control))
+	require.Nil(t, recordAt(t, other.Store.Session.Client, control))
 }
 
 func TestControl_Expires(t *testing.T) {
@@ -180,14 +180,14 @@ func TestListGroups_ToleratesCorruptAndForeignRecords(t *testing.T) {
 		checkpoint := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(number)}
 		require.NoError(t, s.SetCheckpoint(harness.Context(t), checkpoint))
 		require.NoError(t, s.AddPartitions(harness.Context(t), group, []string{"0", "1"}))
-		_, err := client.Put(harness.Context(t), s.Keys.Group(group)+"ownership/%zz", "{}")
+		_, err := client.Put(harness.Context(t), s.Store.Session.Keys.Group(group)+"ownership/%zz", "{}")
 		require.NoError(t, err)
 	}
-	_, err = client.Put(harness.Context(t), s.Keys.Prefix+"/no group", "{}")
+	_, err = client.Put(harness.Context(t), s.Store.Session.Keys.Prefix+"/no group", "{}")
 	require.NoError(t, err)
-	_, err = client.Put(harness.Context(t), s.Keys.Prefix+"/a/b/%zz/ownership/1", "{}")
+	_, err = client.Put(harness.Context(t), s.Store.Session.Keys.Prefix+"/a/b/%zz/ownership/1", "{}")
 	require.NoError(t, err)
-	_, err = client.Put(harness.Context(t), s.Keys.Prefix+"2/a/b/c/ownership/1", "{}")
+	_, err = client.Put(harness.Context(t), s.Store.Session.Keys.Prefix+"2/a/b/c/ownership/1", "{}")
 	require.NoError(t, err)
 	for i := range 3 {
 		group := tenure.Group{Namespace: "ns", Stream: "a/hub" + strconv.Itoa(i), Name: "group"}
@@ -250,7 +250,7 @@ func TestWatchGroups_ReportsChanges(t *testing.T) {
 		last = now.number
 	}
 	require.Less(t, tells, 50, "changes that come close together are told of together")
-	_, err := client.Delete(harness.Context(t), s.Keys.Group(all[0]), clientv3.WithPrefix())
+	_, err := client.Delete(harness.Context(t), s.Store.Session.Keys.Group(all[0]), clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Equal(t, seen{group: all[0], empty: true}, <-told)
 

@@ -33,7 +33,7 @@ func DeleteGroup(ctx context.Context, s *groups.Store, since *groups.Snapshot) e
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -43,8 +43,8 @@ func DeleteGroup(ctx context.Context, s *groups.Store, since *groups.Snapshot) e
 		return fmt.Errorf("%w: it has members or owners, or partitions are reserved for one", ErrGroupInUse)
 	}
 
-	prefix := s.Keys.Group(since.Group)
-	found, err := s.Txn.Get(ctx, prefix, clientv3.WithPrefix())
+	prefix := s.Session.Keys.Group(since.Group)
+	found, err := s.Session.Txn.Get(ctx, prefix, clientv3.WithPrefix())
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func DeleteGroup(ctx context.Context, s *groups.Store, since *groups.Snapshot) e
 	deletions := deletionsOfRecords(s, found.Kvs)
 
 	// The tally is outside the group's prefix.
-	switch tally, err := s.Txn.Record(ctx, s.Keys.Tally(since.Group)); {
+	switch tally, err := s.Session.Txn.Record(ctx, s.Session.Keys.Tally(since.Group)); {
 	case errors.Is(err, tenure.ErrPermissionDenied):
 		// The group's planners could probably not write one either.
 	case err != nil:
@@ -63,9 +63,9 @@ func DeleteGroup(ctx context.Context, s *groups.Store, since *groups.Snapshot) e
 
 	// If a member joins after the snapshot, or another program puts a key into one of the ranges after our read, we
 	// would delete what we have never seen. So would a delayed copy, once the group is in use again.
-	response, err := s.Txn.Commit(ctx,
+	response, err := s.Session.Txn.Commit(ctx,
 		[]clientv3.Cmp{txn.NonePutSince(prefix, since.Revision)},
-		s.Txn.Limits.Nest(deletions),
+		s.Session.Txn.Limits.Nest(deletions),
 		[]clientv3.Op{clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())},
 	)
 
@@ -84,7 +84,7 @@ func DeleteGroup(ctx context.Context, s *groups.Store, since *groups.Snapshot) e
 func deletionsOfRecords(s *groups.Store, kvs []*mvccpb.KeyValue) (deletions []clientv3.Op) {
 	for len(kvs) > 0 {
 		n := 0
-		for n < len(kvs) && groups.IsRecord(s.Keys, kvs[n]) {
+		for n < len(kvs) && groups.IsRecord(s.Session.Keys, kvs[n]) {
 			n++
 		}
 
@@ -122,21 +122,21 @@ func isInUse(s *groups.Snapshot) bool {
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func DeleteOwnerships(ctx context.Context, s *groups.Store, ownerships ...tenure.Ownership) error {
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
 	for len(ownerships) > 0 {
-		n, _, err := s.Txn.CommitSome(ctx, len(ownerships), func(n int) txn.Cond {
+		n, _, err := s.Session.Txn.CommitSome(ctx, len(ownerships), func(n int) txn.Cond {
 			ops := s.AlertOwners(ownerships[:n])
 
 			// If a partition has moved since the caller listed it, we would take it from an owner that the caller has not
 			// seen. Each deletion has its own fence, so that the others are still applied.
 			for _, o := range ownerships[:n] {
-				deletion := clientv3.OpDelete(s.Keys.Key(o.Group, record.KindOwnership, o.PartitionID))
-				ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{s.Fence(o)}, []clientv3.Op{deletion}, nil))
+				deletion := clientv3.OpDelete(s.Session.Keys.Key(o.Group, record.KindOwnership, o.PartitionID))
+				ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{s.Session.Fence(o)}, []clientv3.Op{deletion}, nil))
 			}
 
 			return txn.Cond{Then: ops}

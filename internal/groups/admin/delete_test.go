@@ -50,7 +50,7 @@ func TestDeleteGroup_RequiresUnusedUnchangedGroup(t *testing.T) {
 	require.Len(t, look().Checkpoints, 2, "nothing was deleted")
 
 	require.NoError(t, DeleteGroup(harness.Context(t), s.Store, look()))
-	left, err := client.Get(harness.Context(t), s.Keys.Group(group), clientv3.WithPrefix())
+	left, err := client.Get(harness.Context(t), s.Store.Session.Keys.Group(group), clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Empty(t, left.Kvs)
 	require.NoError(t, DeleteGroup(harness.Context(t), s.Store, before), "it has gone")
@@ -67,8 +67,8 @@ func TestDeleteGroup_DeletesTally(t *testing.T) {
 	sibling := group
 	sibling.Stream += "-2"
 	for key, value := range map[string]string{
-		s.Keys.Tally(group): `{"pods":{"a":1}}`, s.Keys.Tally(sibling): `{"pods":{"a":1}}`,
-		s.Keys.Group(group) + "checkpoint/0": `{"sequence_number":1}`,
+		s.Store.Session.Keys.Tally(group): `{"pods":{"a":1}}`, s.Store.Session.Keys.Tally(sibling): `{"pods":{"a":1}}`,
+		s.Store.Session.Keys.Group(group) + "checkpoint/0": `{"sequence_number":1}`,
 	} {
 		_, err := client.Put(ctx, key, value)
 		require.NoError(t, err)
@@ -77,8 +77,8 @@ func TestDeleteGroup_DeletesTally(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, all, 1, "tallies belong to no group")
 	require.NoError(t, DeleteGroup(ctx, s.Store, all[0]))
-	left, err := client.Get(ctx, s.Keys.Prefix, clientv3.WithPrefix())
+	left, err := client.Get(ctx, s.Store.Session.Keys.Prefix, clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, left.Kvs, 1)
-	require.Equal(t, s.Keys.Tally(sibling), string(left.Kvs[0].Key))
+	require.Equal(t, s.Store.Session.Keys.Tally(sibling), string(left.Kvs[0].Key))
 }

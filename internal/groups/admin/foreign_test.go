@@ -64,14 +64,14 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
 	core, logs := observer.New(zap.InfoLevel)
 	s := startStore(t, client, nil, &etcdstore.Options{Logger: zap.New(core)})
-	prefix := s.Keys.Group(group)
+	prefix := s.Store.Session.Keys.Group(group)
 	var puts []clientv3.Op
 	for _, all := range []map[string]string{foreign, records} {
 		for name, value := range all {
 			puts = append(puts, clientv3.OpPut(prefix+name, value))
 		}
 	}
-	planted, err := client.Txn(ctx).Then(s.Txn.Limits.Nest(puts)...).Commit()
+	planted, err := client.Txn(ctx).Then(s.Store.Session.Txn.Limits.Nest(puts)...).Commit()
 	require.NoError(t, err)
 	requireDeleted := func(names ...string) {
 		t.Helper()
@@ -129,7 +129,7 @@ func TestStore_LogsReplacedCorruptRecords(t *testing.T) {
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), &etcdstore.Options{Logger: zap.New(core)})
 	names := []string{"member/a", "grace/a", "planner/current", "ownership/0"}
 	for _, name := range names {
-		_, err := client.Put(ctx, s.Keys.Group(group)+name, "corrupt")
+		_, err := client.Put(ctx, s.Store.Session.Keys.Group(group)+name, "corrupt")
 		require.NoError(t, err)
 	}
 	join(t, s, group, memberNamed("a", "1"))
@@ -137,7 +137,7 @@ func TestStore_LogsReplacedCorruptRecords(t *testing.T) {
 	becomePlanner(t, s, group, "a")
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"0"}, nil, func(string, string) {}))
 	for _, name := range names {
-		key := zap.String("key", s.Keys.Group(group)+name)
+		key := zap.String("key", s.Store.Session.Keys.Group(group)+name)
 		require.Eventually(t, func() bool {
 			return logs.FilterMessage("replacing a corrupt record").FilterField(key).Len() > 0
 		}, harness.Timeout, time.Millisecond, name)

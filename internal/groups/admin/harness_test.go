@@ -144,7 +144,7 @@ func recordAt(t *testing.T, client *clientv3.Client, key string) *mvccpb.KeyValu
 
 func leaseOf(t *testing.T, s *stores) clientv3.LeaseID {
 	t.Helper()
-	term, err := s.Keeper.Term(harness.Context(t))
+	term, err := s.Store.Session.Keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 	return term.ID()
 }

@@ -17,7 +17,7 @@ func ListForeign(ctx context.Context, s *groups.Store, group tenure.Group) ([]st
 
 	var foreign []string
 	for _, kv := range all {
-		if !groups.IsRecord(s.Keys, kv) {
+		if !groups.IsRecord(s.Session.Keys, kv) {
 			foreign = append(foreign, string(kv.Key))
 		}
 	}
@@ -30,7 +30,7 @@ func ListForeign(ctx context.Context, s *groups.Store, group tenure.Group) ([]st
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func ListMembers(ctx context.Context, s *groups.Store, group tenure.Group) ([]groups.MemberRecord, error) {
-	kvs, _, err := s.List(ctx, group, record.KindMember)
+	kvs, _, err := s.Session.List(ctx, group, record.KindMember)
 	if err != nil {
 		return nil, err
 	}

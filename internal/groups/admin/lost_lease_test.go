@@ -93,11 +93,11 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 	awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Controls.Consumers) == 1 })
 
 	reader.RepairLeases(ctx)
-	left, err := to.Get(ctx, copied.Keys.Group(group), clientv3.WithPrefix())
+	left, err := to.Get(ctx, copied.Store.Session.Keys.Group(group), clientv3.WithPrefix())
 	require.NoError(t, err)
 	var names []string
 	for _, kv := range left.Kvs {
-		names = append(names, strings.TrimPrefix(string(kv.Key), copied.Keys.Group(group)))
+		names = append(names, strings.TrimPrefix(string(kv.Key), copied.Store.Session.Keys.Group(group)))
 		if strings.HasSuffix(string(kv.Key), "/control/drain/b") {
 			lease, err := to.TimeToLive(ctx, clientv3.LeaseID(kv.Lease))
 			require.NoError(t, err)

@@ -59,18 +59,18 @@ func Watch(ctx context.Context, s *groups.Store, group tenure.Group, options *Wa
 		return nil, err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
 
-	m := newMirror(s.Keys, group)
-	m.all[group] = newRecords(s.Keys, group)
+	m := newMirror(s.Session.Keys, group)
+	m.all[group] = newRecords(s.Session.Keys, group)
 
-	from, to := s.Keys.MembershipRange(group)
+	from, to := s.Session.Keys.MembershipRange(group)
 	if options != nil && options.Checkpoints {
-		from = s.Keys.Group(group)
+		from = s.Session.Keys.Group(group)
 		to = clientv3.GetPrefixRangeEnd(from)
 	}
 
@@ -79,14 +79,14 @@ func Watch(ctx context.Context, s *groups.Store, group tenure.Group, options *Wa
 
 // follow keeps a mirror of a range of keys up to date. It returns once the mirror has read them.
 func follow(ctx context.Context, s *groups.Store, m *Mirror, from, to string) error {
-	lives, end := context.WithCancelCause(s.Context())
+	lives, end := context.WithCancelCause(s.Session.Context())
 	m.end = end
 	listed := make(chan struct{})
 	var once sync.Once
-	started := s.Go(func() {
+	started := s.Session.Go(func() {
 		defer close(m.stopped)
 
-		m.stop(s.Follow(lives, session.Feed{
+		m.stop(s.Session.Follow(lives, session.Feed{
 			From: from, To: to, Apply: m.apply,
 			Reset: func(kvs []*mvccpb.KeyValue, revision int64) {
 				m.reset(kvs, revision)
@@ -94,7 +94,7 @@ func follow(ctx context.Context, s *groups.Store, m *Mirror, from, to string) er
 			},
 		}))
 
-		s.Log.Debug("mirror stopped", zap.Stringer("group", m.group), zap.Error(m.Err()))
+		s.Session.Log.Debug("mirror stopped", zap.Stringer("group", m.group), zap.Error(m.Err()))
 	})
 
 	if !started {
@@ -220,18 +220,18 @@ func (m *Mirror) stop(err error) {
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. Keys that belong to no group are ignored.
 func ListGroups(ctx context.Context, s *groups.Store) ([]*groups.Snapshot, error) {
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
 
-	response, err := s.Txn.Get(ctx, s.Keys.Prefix+"/", clientv3.WithPrefix())
+	response, err := s.Session.Txn.Get(ctx, s.Session.Keys.Prefix+"/", clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
 
-	m := newMirror(s.Keys, tenure.Group{})
+	m := newMirror(s.Session.Keys, tenure.Group{})
 	m.reset(response.Kvs, response.Header.Revision)
 	all := make([]*groups.Snapshot, 0, len(m.all))
 	for _, r := range m.all {
@@ -258,14 +258,14 @@ const (
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func WatchGroups(ctx context.Context, s *groups.Store, changed func([]*groups.Snapshot)) error {
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
-	prefix := s.Keys.Prefix + "/"
-	m := newMirror(s.Keys, tenure.Group{})
+	prefix := s.Session.Keys.Prefix + "/"
+	m := newMirror(s.Session.Keys, tenure.Group{})
 	if err := follow(ctx, s, m, prefix, clientv3.GetPrefixRangeEnd(prefix)); err != nil {
 		return err
 	}

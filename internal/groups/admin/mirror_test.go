@@ -127,14 +127,14 @@ func snapshotAt(
 	t *testing.T, s *stores, client *clientv3.Client, group tenure.Group, revision int64, withCheckpoints bool,
 ) *groups.Snapshot {
 	t.Helper()
-	from := s.Keys.Group(group)
+	from := s.Store.Session.Keys.Group(group)
 	if !withCheckpoints {
 		from += string(record.KindControl) + "/"
 	}
 	resp, err := client.Get(harness.Context(t), from,
-		clientv3.WithRange(clientv3.GetPrefixRangeEnd(s.Keys.Group(group))), clientv3.WithRev(revision))
+		clientv3.WithRange(clientv3.GetPrefixRangeEnd(s.Store.Session.Keys.Group(group))), clientv3.WithRev(revision))
 	require.NoError(t, err)
-	r := newRecords(s.Keys, group)
+	r := newRecords(s.Store.Session.Keys, group)
 	r.advance(revision)
 	for _, kv := range resp.Kvs {
 		r.apply(string(kv.Key), kv)
@@ -406,7 +406,7 @@ func TestPresence_VisibleWhileJoined(t *testing.T) {
 	p := join(t, s, group, member)
 	snapshot := awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Members) == 1 })
 	require.Equal(t, map[string]groups.MemberRecord{"pod/1 ü": member}, snapshot.Members)
-	key := s.Keys.Key(group, record.KindMember, "pod/1 ü")
+	key := s.Store.Session.Keys.Key(group, record.KindMember, "pod/1 ü")
 	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
 
 	require.NoError(t, p.Update(harness.Context(t), func(m *groups.MemberRecord) { m.Leaving = true }))

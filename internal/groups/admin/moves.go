@@ -42,14 +42,14 @@ func ListMoves(
 		return nil, 0, err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer leave()
 
-	key := s.Keys.Key(group, record.KindOwnership, partitionID)
-	now, err := s.Txn.Get(ctx, key)
+	key := s.Session.Keys.Key(group, record.KindOwnership, partitionID)
+	now, err := s.Session.Txn.Get(ctx, key)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -163,8 +163,8 @@ func readEvidence(ctx context.Context, s *groups.Store, owner string, deletion *
 	group := deletion.Group
 	partition := deletion.PartitionID
 	at := deletion.Revision
-	checkpoint := s.Keys.Key(group, record.KindCheckpoint, partition)
-	member := s.Keys.Key(group, record.KindMember, owner)
+	checkpoint := s.Session.Keys.Key(group, record.KindCheckpoint, partition)
+	member := s.Session.Keys.Key(group, record.KindMember, owner)
 
 	var found evidence
 	reads := []struct {
@@ -176,8 +176,8 @@ func readEvidence(ctx context.Context, s *groups.Store, owner string, deletion *
 		{&found.checkpointBefore, checkpoint, at - 1},
 		{&found.member, member, at},
 		{&found.memberBefore, member, at - 1},
-		{&found.pause, s.Keys.Control(group, string(groups.Pause), partition), at},
-		{&found.finished, s.Keys.Control(group, string(groups.Finished), partition), at},
+		{&found.pause, s.Session.Keys.Control(group, string(groups.Pause), partition), at},
+		{&found.finished, s.Session.Keys.Control(group, string(groups.Finished), partition), at},
 		{&found.checkpointAtNext, checkpoint, next},
 	}
 
@@ -186,7 +186,7 @@ func readEvidence(ctx context.Context, s *groups.Store, owner string, deletion *
 		ops[i] = clientv3.OpGet(read.key, clientv3.WithRev(read.revision))
 	}
 
-	response, err := s.Txn.Commit(ctx, nil, ops, nil)
+	response, err := s.Session.Txn.Commit(ctx, nil, ops, nil)
 	if err != nil {
 		return evidence{}, err
 	}
@@ -247,7 +247,7 @@ const (
 // readHistory reads a key's history since a revision. It uses a watch, because a Get at a revision returns only one
 // version, and does not show when the key was deleted.
 func readHistory(ctx context.Context, s *groups.Store, h history, since int64) ([]Move, error) {
-	return txn.Retry(ctx, s.Txn, func(ctx context.Context) ([]Move, error) {
+	return txn.Retry(ctx, s.Session.Txn, func(ctx context.Context) ([]Move, error) {
 		// The watch needs a separate watch stream. A server reports progress for all watches of a watch stream
 		// together, and not while one of them waits for a future revision, as the watches of mirrors do.
 		ctx = metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "tenure", "moves")
@@ -255,7 +255,7 @@ func readHistory(ctx context.Context, s *groups.Store, h history, since int64) (
 		defer cancel()
 
 		var moves []Move
-		responses := s.Client.Watch(ctx, h.key, clientv3.WithRev(since), clientv3.WithCreatedNotify())
+		responses := s.Session.Client.Watch(ctx, h.key, clientv3.WithRev(since), clientv3.WithCreatedNotify())
 		ask := time.NewTicker(progressInterval)
 		defer ask.Stop()
 
@@ -269,7 +269,7 @@ func readHistory(ctx context.Context, s *groups.Store, h history, since int64) (
 			select {
 			case response, open = <-responses:
 			case <-ask.C:
-				if err := s.Client.RequestProgress(ctx); err != nil {
+				if err := s.Session.Client.RequestProgress(ctx); err != nil {
 					return nil, err //nolint:wrapcheck // Retry classifies it.
 				}
 
@@ -315,7 +315,7 @@ func readHistory(ctx context.Context, s *groups.Store, h history, since int64) (
 
 func moveOf(s *groups.Store, key string, e *clientv3.Event) Move {
 	// The key was built by Keys.Key.
-	group, _, partition, _ := s.Keys.Parse(key)
+	group, _, partition, _ := s.Session.Keys.Parse(key)
 	move := Move{Ownership: tenure.Ownership{Group: group, PartitionID: partition}, Revision: e.Kv.ModRevision}
 	if e.Type != clientv3.EventTypeDelete {
 		move.Ownership, _ = record.ReadOwnership(group, partition, e.Kv)

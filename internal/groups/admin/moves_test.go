@@ -61,7 +61,7 @@ func TestListMoves_ReturnsRetainedHistory(t *testing.T) {
 
 	_, err = client.Put(
 		harness.Context(t),
-		looking.Keys.Key(group, record.KindOwnership, "a/1"),
+		looking.Store.Session.Keys.Key(group, record.KindOwnership, "a/1"),
 		"{",
 		clientv3.WithLease(leaseOf(t, a)),
 	)

@@ -16,9 +16,9 @@ import (
 // RemovePartitions removes ids from a group's list of partitions, after they were removed from the stream. It ignores
 // ids that are not in the list, and keeps the checkpoints. A member whose source still lists a partition adds it back.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [groups.ErrOwned] if a partition has an owner, in which case
-// nothing was removed; [tenure.ErrCorruptRecord] if the list cannot be decoded; [tenure.ErrClosed]; ctx's error;
-// [tenure.ErrPermissionDenied].
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [groups.ErrOwned] if a partition has an owner, in
+// which case nothing was removed; [tenure.ErrCorruptRecord] if the list cannot be decoded; [tenure.ErrClosed]; ctx's
+// error; [tenure.ErrPermissionDenied].
 func RemovePartitions(ctx context.Context, s *groups.Store, group tenure.Group, ids []string) error {
 	p := validate.Group(group)
 	p.Names("ids", "PartitionID", ids)
@@ -26,7 +26,7 @@ func RemovePartitions(ctx context.Context, s *groups.Store, group tenure.Group, 
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -51,9 +51,11 @@ func RemovePartitions(ctx context.Context, s *groups.Store, group tenure.Group, 
 }
 
 // tryRemove removes partitions from the list. done is false if the group has changed in the meantime.
-func tryRemove(ctx context.Context, s *groups.Store, group tenure.Group, removed map[string]bool) (done bool, err error) {
-	key := s.Keys.Control(group, groups.PartitionList)
-	found, err := s.Txn.Record(ctx, key)
+func tryRemove(
+	ctx context.Context, s *groups.Store, group tenure.Group, removed map[string]bool,
+) (done bool, err error) {
+	key := s.Session.Keys.Control(group, groups.PartitionList)
+	found, err := s.Session.Txn.Record(ctx, key)
 	if err != nil {
 		return false, err
 	}
@@ -68,15 +70,15 @@ func tryRemove(ctx context.Context, s *groups.Store, group tenure.Group, removed
 		return true, nil
 	}
 
-	ownerships := s.Keys.Key(group, record.KindOwnership, "")
-	listed, err := s.Txn.Get(ctx, ownerships, clientv3.WithPrefix())
+	ownerships := s.Session.Keys.Key(group, record.KindOwnership, "")
+	listed, err := s.Session.Txn.Get(ctx, ownerships, clientv3.WithPrefix())
 	if err != nil {
 		return false, err
 	}
 
 	owned := &groups.OwnedError{}
 	for _, kv := range listed.Kvs {
-		_, _, id, _ := s.Keys.Parse(string(kv.Key))
+		_, _, id, _ := s.Session.Keys.Parse(string(kv.Key))
 
 		// Corrupt ownerships are unowned.
 		if o, _ := record.ReadOwnership(group, id, kv); removed[id] && o.OwnerID != "" {
@@ -88,7 +90,7 @@ func tryRemove(ctx context.Context, s *groups.Store, group tenure.Group, removed
 		return false, owned
 	}
 
-	response, err := s.Txn.Commit(ctx,
+	response, err := s.Session.Txn.Commit(ctx,
 		[]clientv3.Cmp{
 			// If a member has added partitions since our read, we would drop them.
 			txn.Unchanged(key, found.GetModRevision()),

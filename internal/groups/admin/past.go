@@ -63,9 +63,9 @@ func Recall(ctx context.Context, s *groups.Store, age time.Duration, all ...*gro
 	}
 
 	// Go back through its history in growing steps, until a version is old enough.
-	key := s.Keys.Key(latest.Group, record.KindCheckpoint, latest.PartitionID)
+	key := s.Session.Keys.Key(latest.Group, record.KindCheckpoint, latest.PartitionID)
 	for step := int64(1); step < revision; step *= 2 {
-		found, err := s.Txn.Get(ctx, key, clientv3.WithRev(revision-step))
+		found, err := s.Session.Txn.Get(ctx, key, clientv3.WithRev(revision-step))
 		if err != nil || len(found.Kvs) == 0 {
 			return
 		}

@@ -10,7 +10,9 @@ import (
 // has just found its stream truncated, we would erase the only record of that.
 //
 // Errors: those of [SetControl].
-func Pause(ctx context.Context, s *groups.Store, since *groups.Snapshot, control groups.Control, partitions ...string) error {
+func Pause(
+	ctx context.Context, s *groups.Store, since *groups.Snapshot, control groups.Control, partitions ...string,
+) error {
 	return setControl(ctx, s, since.Group, groups.Pause, control, partitions, unlessPutSince(since))
 }
 

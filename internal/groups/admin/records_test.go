@@ -26,7 +26,7 @@ func comeAndGo(t *testing.T, client *clientv3.Client, s *stores, group tenure.Gr
 
 	for i := range restarts {
 		id := strconv.Itoa(i)
-		key := s.Keys.Key(group, record.KindMember, id)
+		key := s.Store.Session.Keys.Key(group, record.KindMember, id)
 
 		_, err := client.Put(t.Context(), key, string(record.Encode(memberNamed(id, "1"))), clientv3.WithLease(granted.ID))
 		require.NoError(t, err)

@@ -68,7 +68,7 @@ func setControl(
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func setControl(
 
 	var options []clientv3.OpOption
 	if ttl > 0 {
-		granted, err := s.Txn.Grant(ctx, int64(math.Ceil(ttl.Seconds())))
+		granted, err := s.Session.Txn.Grant(ctx, int64(math.Ceil(ttl.Seconds())))
 		if err != nil {
 			return err
 		}
@@ -94,9 +94,9 @@ func setControl(
 
 	value := string(record.Encode(control))
 	return changeControls(ctx, s, group, names, func(name string) clientv3.Op {
-		key := s.Keys.Control(group, string(kind), name)
+		key := s.Session.Keys.Control(group, string(kind), name)
 		if kind == groups.Exclude {
-			key = s.Keys.Control(group, string(kind), name, excluded)
+			key = s.Session.Keys.Control(group, string(kind), name, excluded)
 		}
 
 		return guarded(clientv3.OpPut(key, value, options...))
@@ -125,14 +125,14 @@ func removeControl(
 		return err
 	}
 
-	ctx, leave, err := s.Enter(ctx)
+	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
 	return changeControls(ctx, s, group, names, func(name string) clientv3.Op {
-		return guarded(clientv3.OpDelete(s.Keys.Control(group, string(kind), name)))
+		return guarded(clientv3.OpDelete(s.Session.Keys.Control(group, string(kind), name)))
 	})
 }
 
@@ -159,8 +159,8 @@ func validateControl(group tenure.Group, kind groups.ControlKind, names []string
 func changeControls(
 	ctx context.Context, s *groups.Store, group tenure.Group, names []string, op func(name string) clientv3.Op,
 ) error {
-	key := s.Keys.Control(group, groups.ControlChanges)
-	latest, err := s.Txn.Record(ctx, key)
+	key := s.Session.Keys.Control(group, groups.ControlChanges)
+	latest, err := s.Session.Txn.Record(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -177,8 +177,8 @@ func changeControlsSince(
 
 	pause := txn.NewBackoff()
 	for len(names) > 0 {
-		id := s.NewID()
-		n, response, err := s.Txn.CommitSome(ctx, len(names), func(n int) txn.Cond {
+		id := s.Session.NewID()
+		n, response, err := s.Session.Txn.CommitSome(ctx, len(names), func(n int) txn.Cond {
 			cond := txn.Cond{
 				If:   []clientv3.Cmp{txn.Unchanged(key, revision)},
 				Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(change{ID: id})))},

@@ -134,8 +134,9 @@ func (e *examination) skippedEvents(keys []string, group tenure.Group) {
 func (e *examination) foreignKeys(keys []string, all []*groups.Snapshot) {
 	known := lists.KeyBy(all, func(s *groups.Snapshot) tenure.Group { return s.Group })
 	foreign := lists.Filter(keys, func(key string) bool {
-		group, _ := e.Store.Keys.GroupOf(key)
-		isReserved := strings.HasPrefix(key, e.Prefix+"/doctor/") || strings.HasPrefix(key, e.Store.Keys.AcrossStreams())
+		keys := e.Store.Session.Keys
+		group, _ := keys.GroupOf(key)
+		isReserved := strings.HasPrefix(key, e.Prefix+"/doctor/") || strings.HasPrefix(key, keys.AcrossStreams())
 
 		return known[group] == nil && !isReserved
 	})

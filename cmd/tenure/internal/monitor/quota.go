@@ -49,7 +49,8 @@ func (q *Quota) sample(ctx context.Context) error {
 	defer cancel()
 
 	previous, _ := q.forecast()
-	s, err := cluster.TakeSample(ctx, q.Store.Client, q.Store.Keys.Prefix+"/", q.Groups.snapshots(), previous.Sample)
+	s, err := cluster.TakeSample(ctx, q.Store.Session.Client, q.Store.Session.Keys.Prefix+"/", q.Groups.snapshots(),
+		previous.Sample)
 	if err != nil {
 		return err
 	}
