@@ -38,14 +38,16 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 	}
 	defer done()
 
+	clusterChanged := errors.Is(cause, lease.ErrClusterChanged)
+
 	// Move the member's record first. Otherwise the planner could see ownerships whose owner is not a member.
 	for _, r := range s.session.Leased() {
-		if err := r.Reclaim(ctx, term, cause); err != nil {
+		if err := r.Reclaim(ctx, term.ID(), clusterChanged); err != nil {
 			return fmt.Errorf("reclaiming %.128q: %w", r.Key(), err)
 		}
 	}
 
-	if errors.Is(cause, lease.ErrClusterChanged) {
+	if clusterChanged {
 		s.forgetAll("etcd cluster was replaced or restored from a snapshot")
 
 		// The watches continue from revisions that mean nothing in another cluster.

@@ -21,7 +21,6 @@ import (
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
-	"github.com/tenure-go/tenure/lease"
 )
 
 // ErrOwnerInUse means that another live process is a member with the same owner id. The error is an [OwnerInUseError].
@@ -105,7 +104,7 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member 
 	var first leaseSample
 	pause := retry.NewBackoff(minPollPause, maxPollPause)
 	for {
-		err := p.onTerm(ctx, p.tryJoin)
+		err := p.onLease(ctx, p.tryJoin)
 		if err == nil {
 			return p, nil
 		}
@@ -125,9 +124,9 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member 
 }
 
 // tryJoin puts the record, and has the store move it to each later lease.
-func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
+func (p *Presence) tryJoin(ctx context.Context, id clientv3.LeaseID) error {
 	p.store.Session.Attach(p)
-	err := p.put(ctx, term)
+	err := p.put(ctx, id)
 	if err != nil {
 		p.store.Session.Detach(p)
 	}
@@ -136,43 +135,23 @@ func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
 	return err
 }
 
-// onTerm calls request with the current term, and again with the next one if the lease has expired. A reclaim waits for
-// the request, and thus sees its result.
-func (p *Presence) onTerm(ctx context.Context, request func(context.Context, *lease.Term) error) error {
-	for {
-		term, err := p.onCurrentTerm(ctx, request)
-		if term == nil || !errors.Is(err, tenure.ErrLeaseGone) {
-			return err
+// onLease is [session.Session.OnLease] for a request that holds changing.
+func (p *Presence) onLease(ctx context.Context, request func(context.Context, clientv3.LeaseID) error) error {
+	return p.store.Session.OnLease(ctx, func(id clientv3.LeaseID) error {
+		if p.changing.Acquire(ctx, 1) != nil {
+			return context.Cause(ctx)
 		}
 
-		// The keeper may not know yet, and would give us the same term again.
-		term.ReportGone()
-	}
+		defer p.changing.Release(1)
+
+		return request(ctx, id)
+	})
 }
 
-// onCurrentTerm calls request once, while it holds the term and changing. The term is nil if it could not get one.
-func (p *Presence) onCurrentTerm(
-	ctx context.Context, request func(context.Context, *lease.Term) error,
-) (*lease.Term, error) {
-	term, release, err := p.store.Session.HoldTerm(ctx)
-	if err != nil {
-		return term, err
-	}
-	defer release()
-
-	if p.changing.Acquire(ctx, 1) != nil {
-		return term, context.Cause(ctx)
-	}
-
-	defer p.changing.Release(1)
-
-	return term, request(ctx, term)
-}
-
-// put puts the record on a term's lease, if the key is missing or belongs to this member or to a dead process. It
+// put puts the record on a lease, if the key is missing or belongs to this member or to a dead process. It
 // returns an [OwnerInUseError] if the record belongs to a process that may be alive, and a [KindError] if the
 // group is of the other kind. The caller must hold changing.
-func (p *Presence) put(ctx context.Context, term *lease.Term) error {
+func (p *Presence) put(ctx context.Context, id clientv3.LeaseID) error {
 	value := string(record.Encode(p.member))
 	var dead deadMember
 
@@ -185,7 +164,7 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 		storedLease := clientv3.LeaseID(found.GetLease())
 
 		// Another instance on our own lease is not another process. It is left over from an interrupted Join or Leave.
-		isOtherProcess := stored.Instance != p.member.Instance && storedLease != term.ID()
+		isOtherProcess := stored.Instance != p.member.Instance && storedLease != id
 
 		switch {
 		case err != nil || storedLease == 0:
@@ -201,13 +180,13 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 			dead = deadMember{record: stored, lease: storedLease}
 			p.member.Replaced = strconv.FormatInt(int64(storedLease), 16)
 			value = string(record.Encode(p.member))
-		case string(found.Value) == value && storedLease == term.ID():
+		case string(found.Value) == value && storedLease == id:
 			// An earlier copy of the request has succeeded.
 			p.revision = found.ModRevision
 			return nil, nil
 		}
 
-		return []clientv3.Op{clientv3.OpPut(p.key, value, clientv3.WithLease(term.ID()))}, nil
+		return []clientv3.Op{clientv3.OpPut(p.key, value, clientv3.WithLease(id))}, nil
 	})
 
 	if revision != 0 {
@@ -267,15 +246,15 @@ func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error
 	}
 	defer leave()
 
-	// If the lease expires during the request, onTerm repeats it. The change must not be applied twice.
+	// If the lease expires during the request, onLease repeats it. The change must not be applied twice.
 	var changed sync.Once
-	return p.onTerm(ctx, func(ctx context.Context, term *lease.Term) error {
+	return p.onLease(ctx, func(ctx context.Context, id clientv3.LeaseID) error {
 		if p.left {
 			return nil
 		}
 
 		changed.Do(func() { change(&p.member) })
-		return p.put(ctx, term)
+		return p.put(ctx, id)
 	})
 }
 
@@ -337,7 +316,7 @@ func (p *Presence) Key() string { return p.key }
 func (p *Presence) Restore(ctx context.Context) error { return p.Update(ctx, func(*MemberRecord) {}) }
 
 // Reclaim moves the record to a new term's lease.
-func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) error {
+func (p *Presence) Reclaim(ctx context.Context, id clientv3.LeaseID, clusterChanged bool) error {
 	if p.changing.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
@@ -348,12 +327,12 @@ func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 		return nil
 	}
 
-	if errors.Is(cause, lease.ErrClusterChanged) {
+	if clusterChanged {
 		// In another cluster, another process's record could have the same revision, and we would overwrite it.
 		p.revision = 0
 	}
 
-	err := p.put(ctx, term)
+	err := p.put(ctx, id)
 	if refusal, isRefused := errors.AsType[*KindError](err); isRefused {
 		// An error would only make the store try again. The member must find out, and leave.
 		p.refusal.Store(refusal)

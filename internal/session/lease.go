@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -45,8 +46,9 @@ const (
 type Leased interface {
 	Key() string
 
-	// Reclaim moves the record to a new term's lease. cause is the reason the previous term ended.
-	Reclaim(ctx context.Context, term *lease.Term, cause error) error
+	// Reclaim moves the record to a new term's lease. clusterChanged means that the previous term ended with
+	// [lease.ErrClusterChanged], so that known revisions mean nothing.
+	Reclaim(ctx context.Context, id clientv3.LeaseID, clusterChanged bool) error
 
 	// Restore puts the record again if it has been deleted.
 	Restore(ctx context.Context) error
@@ -161,6 +163,31 @@ func (s *Session) HoldTerm(ctx context.Context) (*lease.Term, func(), error) {
 
 		release()
 	}
+}
+
+// OnLease calls request with the current term's lease, and again with the next one if it returns [tenure.ErrLeaseGone].
+// A reclaim waits for the request, and thus sees its result.
+func (s *Session) OnLease(ctx context.Context, request func(clientv3.LeaseID) error) error {
+	for {
+		term, err := s.onCurrentTerm(ctx, request)
+		if term == nil || !errors.Is(err, tenure.ErrLeaseGone) {
+			return err
+		}
+
+		// The keeper may not know yet, and would give us the same term again.
+		term.ReportGone()
+	}
+}
+
+// onCurrentTerm calls request once, while it holds the term. The term is nil if it could not get one.
+func (s *Session) onCurrentTerm(ctx context.Context, request func(clientv3.LeaseID) error) (*lease.Term, error) {
+	term, release, err := s.HoldTerm(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+
+	return term, request(term.ID())
 }
 
 // BeginReclaim waits until no term is held, and blocks [Session.HoldTerm] until the returned function is called.
