@@ -1,19 +1,9 @@
 package lease
 
 import (
-	"time"
-
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 
 	"github.com/tenure-go/tenure/internal/etcdrpc"
-)
-
-// The reconnect backoff, and the minimum timeout of a connection attempt.
-const (
-	minConnectDelay   = 100 * time.Millisecond
-	maxConnectDelay   = time.Second
-	minConnectTimeout = 5 * time.Second
 )
 
 // DialOptions returns the recommended gRPC options for an etcd client that keeps leases. Call it once for each client.
@@ -30,16 +20,4 @@ const (
 // All clients close their watch and keepalive streams when their last reachable etcd node starts a graceful shutdown,
 // and reopen them once a node is reachable again. Open gRPC streams would delay the shutdown by 7 s by default, during
 // which no renewal can be confirmed.
-func DialOptions() []grpc.DialOption {
-	delays := backoff.DefaultConfig
-	delays.BaseDelay = minConnectDelay
-	delays.MaxDelay = maxConnectDelay
-
-	auth := &etcdrpc.Interceptor{}
-
-	return []grpc.DialOption{
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),
-		grpc.WithChainUnaryInterceptor(auth.InterceptRequest),
-		grpc.WithChainStreamInterceptor(auth.InterceptStream, closeOnShutdown),
-	}
-}
+func DialOptions() []grpc.DialOption { return etcdrpc.DialOptions() }

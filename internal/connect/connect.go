@@ -18,8 +18,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/authfail"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
-	"github.com/tenure-go/tenure/lease"
 )
 
 const (
@@ -146,7 +146,7 @@ func (c *Connection) loadTLS() (err error) {
 
 func (c *Connection) dialOptions() []grpc.DialOption {
 	// Bypass HTTPS_PROXY, which is meant for the Internet. gRPC would use it even for an etcd on the local network.
-	options := append(lease.DialOptions(), grpc.WithNoProxy())
+	options := append(etcdrpc.DialOptions(), grpc.WithNoProxy())
 
 	// etcd's client takes its scheme from the first endpoint. With http://, it uses no TLS even if it has certificates.
 	if c.settings.usesTLS() && !strings.HasPrefix(c.settings.Endpoints[0], "http://") {

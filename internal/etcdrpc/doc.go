@@ -8,7 +8,7 @@
 // 70 ms of CPU time, even if the request was canceled in the meantime, so clients that retry after a timeout can
 // saturate etcd. Three things prevent that:
 //
-//   - [Interceptor], which lease.DialOptions adds to a client, lets concurrent callers share one authentication, and
+//   - [Interceptor], which [DialOptions] adds to a client, lets concurrent callers share one authentication, and
 //     new gRPC streams reuse its token.
 //   - [Connection] serves clients that were created without those options, and that Tenure must not modify. Only one of
 //     its requests authenticates at a time, and no caller's timeout cancels that.
