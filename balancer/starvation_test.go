@@ -22,7 +22,6 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -105,7 +104,7 @@ func TestStarvation_Child(t *testing.T) {
 		return idleHandler(ctx, p)
 	}
 	group := tenure.Group{Namespace: "ns", Stream: "stream", Name: "busy"}
-	options := &Options{OwnerID: "a", Logger: log, Driver: &driver.Config{Store: store}}
+	options := &Options{OwnerID: "a", Logger: log, Store: store}
 	m, err := New(client, group, Fixed("0"), handler, options)
 	require.NoError(t, err)
 

@@ -167,8 +167,7 @@ func (s *survey) join(
 	require.NoError(t, err)
 	store, err := etcdstore.New(t.Context(), s.client, &etcdstore.Options{LeaseTTL: s.ttl})
 	require.NoError(t, err)
-	options.Driver = options.Driver.Copy()
-	options.Driver.Store = store
+	options.Store = store
 	member, err := balancer.New(s.client, group, source, handler, options)
 	require.NoError(t, err)
 	a := &app{log: zap.NewNop()}

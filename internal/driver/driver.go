@@ -1,5 +1,5 @@
 // Package driver is how this module's packages drive a member: consumer and job, which retry their own work, and the
-// command, which creates the member's store.
+// command, which runs workers and prints events.
 //
 // They create a member with balancer.New, like any program, and set balancer.Options.Driver to a [Config]. A driver
 // that replaces the handler gets a [Run] for each ownership.
@@ -9,7 +9,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/identity"
 )
@@ -18,9 +17,6 @@ import (
 //
 // The command sets the first group of fields. A consumer or a job copies that Config, and adds the second.
 type Config struct {
-	// Store is the member's store, which Member.Run closes. If it is nil, Member.Run creates one.
-	Store *etcdstore.Store
-
 	// Lock shows that the process is alive, and the caller releases it. If it is nil, Member.Run acquires one.
 	Lock *identity.Lock
 

@@ -30,7 +30,8 @@ func newPrinter[T any](
 
 	options := config.Options
 	options.ReadAhead = maxBatch
-	options.Driver = &driver.Config{Store: config.Store, Command: commandName, BatchLimit: sizes.of}
+	options.Store = config.Store
+	options.Driver = &driver.Config{Command: commandName, BatchLimit: sizes.of}
 	handler := consumer.Batch(min(maxBatch, options.CheckpointCount), 0, handle)
 
 	return consumer.New(config.Store.Session().Client, stream, handler, &options)
