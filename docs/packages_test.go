@@ -81,6 +81,38 @@ func TestPackages_ImportOnlyDownwards(t *testing.T) {
 	}
 }
 
+// The layers mix top-level folders, because internal has helpers for each of them. A reader who sees only the folders
+// can rely on their order too.
+func TestPackages_FoldersImportOnlyDownwards(t *testing.T) {
+	t.Parallel()
+
+	// All folders use the root's types, so it is at the bottom.
+	folders := []string{"cmd", "consumer", "balancer", "etcdstore", "lease", "internal", "."}
+	depthOf := func(name string) int {
+		top, _, _ := strings.Cut(name, "/")
+		return slices.Index(folders, top)
+	}
+
+	imports := readImports(t)
+
+	var upward []string
+	for name, imported := range imports {
+		for _, other := range imported {
+			// The root may use packages of internal that do not depend on it. Go rejects the others as cycles.
+			isRootsHelper := name == "." && strings.HasPrefix(other, "internal/")
+			if depthOf(other) < depthOf(name) && !isRootsHelper {
+				upward = append(upward, name+" imports "+other)
+			}
+		}
+	}
+
+	require.ElementsMatch(t, []string{
+		// Packages etcdstore and groups put their records on one lease, and the session orders their writes with the move
+		// to the next one. Both import it, so the only other place for that code is the public API of etcdstore or lease.
+		"internal/session imports lease",
+	}, upward)
+}
+
 func TestPackages_MatchPicture(t *testing.T) {
 	t.Parallel()
 
