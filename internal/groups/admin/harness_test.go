@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
-	"github.com/tenure-go/tenure/integration/testkit/network"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -74,27 +73,6 @@ func recordsOf(owned []*etcdstore.Claim) []tenure.Ownership {
 
 // at returns a position in a partition.
 func at(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
-
-// distant is a process behind a bad network.
-type distant struct {
-	*stores
-
-	road   *network.Route
-	sent   *network.TxnCounter
-	direct *clientv3.Client
-	near   *stores // another one, on a good network
-	group  tenure.Group
-}
-
-func startDistant(t *testing.T) *distant {
-	t.Helper()
-	cluster, _ := network.StartEtcd(t)
-	d := &distant{sent: network.NewTxnCounter(), direct: cluster.Client(t), group: harness.Group(t)}
-	d.road = network.NewRoute(t, cluster, d.sent.OnClient)
-	d.stores = startStore(t, d.road.Client, harness.StartKeeper(t, d.direct, 10*time.Second))
-	d.near = startStore(t, d.direct, harness.StartKeeper(t, d.direct, 10*time.Second))
-	return d
-}
 
 // awaitMirror waits until done returns true for the mirror's snapshot.
 func awaitMirror(t *testing.T, m *Mirror, done func(*groups.Snapshot) bool) *groups.Snapshot {

@@ -340,13 +340,15 @@ func TestMirror_Close(t *testing.T) {
 // TestMirror_WatchRespectsDeadline watches an etcd that does not answer.
 func TestMirror_WatchRespectsDeadline(t *testing.T) {
 	t.Parallel()
-	d := startDistant(t)
-	d.road.Proxy.Silence()
+	cluster, _ := network.StartEtcd(t)
+	road := network.NewRoute(t, cluster)
+	s := startStore(t, road.Client, harness.StartKeeper(t, cluster.Client(t), 10*time.Second))
+	road.Proxy.Silence()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, err := Watch(ctx, d.stores.Store, d.group, nil)
+	_, err := Watch(ctx, s.Store, harness.Group(t), nil)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	d.road.Deliver()
+	road.Deliver()
 }
 
 // TestMirror_PermissionDenied temporarily revokes the read permission of a mirror's user.
