@@ -61,6 +61,7 @@ func (s *Stream[T]) Source() consumer.Source {
 	return consumer.Source{Group: s.group, Partitions: balancer.Fixed(s.ids...), Bounds: s.bounds}
 }
 
+//nolint:unparam // It has the type of consumer.Source.Bounds.
 func (s *Stream[T]) bounds(_ context.Context, partition string) (consumer.Bounds, error) {
 	events, _ := s.snapshot(partition)
 	latest := tenure.At(int64(len(events) - 1))

@@ -328,7 +328,7 @@ type reading[T any, ID comparable] struct {
 	positions []resumption
 }
 
-var errIgnoresCancel = errors.New("Read does not return when its context is canceled") //nolint:staticcheck // A name.
+var errIgnoresCancel = errors.New("Read does not return when its context is canceled")
 
 // toEnd reads all remaining events, and then checks that the reader waits.
 func (r *reading[T, ID]) toEnd(ctx context.Context) error {

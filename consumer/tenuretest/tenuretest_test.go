@@ -153,7 +153,7 @@ type journal struct {
 	entries []string
 }
 
-func (j *journal) add(format string, args ...any) {
+func (j *journal) addf(format string, args ...any) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
@@ -183,15 +183,15 @@ func (f *fleet) serve(name string) func(context.Context, *clientv3.Client) error
 			events, err := r.Receive(ctx, 1)
 			switch {
 			case ctx.Err() != nil:
-				f.add("%s lost the partition", name)
+				f.addf("%s lost the partition", name)
 				return err
 			case err != nil:
-				f.add("%s drained", name)
+				f.addf("%s drained", name)
 				return err
 			}
 
 			events[0].Ack()
-			f.add("%s received %s", name, events[0].Value)
+			f.addf("%s received %s", name, events[0].Value)
 		}
 	})
 
@@ -220,10 +220,10 @@ type failingTest struct {
 	failures journal
 }
 
-func (f *failingTest) Errorf(format string, args ...any) { f.failures.add(format, args...) }
+func (f *failingTest) Errorf(format string, args ...any) { f.failures.addf(format, args...) }
 
 func (f *failingTest) Fatalf(format string, args ...any) {
-	f.failures.add(format, args...)
+	f.failures.addf(format, args...)
 	runtime.Goexit()
 }
 

@@ -11,5 +11,5 @@ func RetainedHeap() int64 {
 
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
-	return int64(stats.HeapAlloc) //nolint:gosec // No heap has 2^63 bytes.
+	return int64(stats.HeapAlloc)
 }

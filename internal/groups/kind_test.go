@@ -21,7 +21,7 @@ func (d *distant) beforeCreatingKind(do func()) {
 	do = sync.OnceFunc(do)
 	d.sent.SetHooks(func(request *pb.TxnRequest) {
 		for _, op := range request.Success {
-			if string(op.GetRequestPut().GetKey()) == d.stores.Store.Session.Keys.Control(d.group, controlKind) {
+			if string(op.GetRequestPut().GetKey()) == d.Store.Session.Keys.Control(d.group, controlKind) {
 				do()
 			}
 		}
@@ -42,7 +42,7 @@ func TestKind_LaterMembersJoinWithOneRequest(t *testing.T) {
 func TestKind_OnlyOneOfTwoFirstMembersJoins(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.stores.Store.Session.Keys.Control(d.group, controlKind)
+	key := d.Store.Session.Keys.Control(d.group, controlKind)
 
 	// A job finds no kind. Before it can create one, a stream joins.
 	d.beforeCreatingKind(func() { join(t, d.near, d.group, memberNamed("stream", "1")) })
@@ -50,14 +50,14 @@ func TestKind_OnlyOneOfTwoFirstMembersJoins(t *testing.T) {
 
 	require.EqualError(t, err, "group "+d.group.String()+" belongs to a stream, but this member runs a job: "+
 		"use another group, or stop this group's members and delete it")
-	require.Nil(t, recordAt(t, d.direct, d.stores.Store.Session.Keys.Key(d.group, record.KindMember, "job")))
+	require.Nil(t, recordAt(t, d.direct, d.Store.Session.Keys.Key(d.group, record.KindMember, "job")))
 	require.Equal(t, int64(1), recordAt(t, d.direct, key).Version)
 }
 
 func TestKind_SurvivesLostResponse(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.stores.Store.Session.Keys.Control(d.group, controlKind)
+	key := d.Store.Session.Keys.Control(d.group, controlKind)
 
 	// etcd creates the kind, but the response is lost.
 	d.beforeCreatingKind(d.road.Proxy.CutToClient)

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -36,7 +35,7 @@ func TestDeleteGroup_RequiresUnusedUnchangedGroup(t *testing.T) {
 	checkpoint(other, "0")
 	require.NoError(t, s.AddPartitions(harness.Context(t), group, []string{"0", "1"}))
 
-	member := startMember(t, client, 10*time.Second)
+	member := startMember(t, client)
 	presence := join(t, member, group, memberNamed("a", "1"))
 	require.ErrorIs(t, DeleteGroup(harness.Context(t), s.Store, look()), ErrGroupInUse, "it has a member")
 	require.NoError(t, presence.Leave(harness.Context(t)))

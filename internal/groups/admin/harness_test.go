@@ -97,9 +97,9 @@ func memberNamed(owner, instance string) groups.MemberRecord {
 }
 
 // startMember starts a store that can join, with a separate lease.
-func startMember(t *testing.T, client *clientv3.Client, ttl time.Duration) *stores {
+func startMember(t *testing.T, client *clientv3.Client) *stores {
 	t.Helper()
-	return startStore(t, client, harness.StartKeeper(t, client, ttl), nil)
+	return startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), nil)
 }
 
 func join(t *testing.T, s *stores, group tenure.Group, member groups.MemberRecord) *groups.Presence {

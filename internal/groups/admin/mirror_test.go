@@ -401,7 +401,7 @@ func TestMirror_PermissionDenied(t *testing.T) {
 func TestPresence_VisibleWhileJoined(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	s := startMember(t, client, 10*time.Second)
+	s := startMember(t, client)
 	mirror, err := Watch(harness.Context(t), s.Store, group, nil)
 	require.NoError(t, err)
 	member := groups.MemberRecord{OwnerID: "pod/1 ü", Instance: "i", Weight: 3, Capacity: 8, StartedAt: aTime}

@@ -19,7 +19,7 @@ import (
 func TestListMoves_ReturnsRetainedHistory(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	a, b := startMember(t, client, 10*time.Second), startMember(t, client, 10*time.Second)
+	a, b := startMember(t, client), startMember(t, client)
 	looking := startStore(t, client, nil, nil)
 
 	_, err := Watch(harness.Context(t), looking.Store, group, nil) // on the same connection
@@ -87,7 +87,7 @@ func TestListMoves_ReportsWhoEndedOwnership(t *testing.T) {
 	t.Parallel()
 	const owner = "a"
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	member, operator := startMember(t, client, 10*time.Second), startStore(t, client, nil, nil)
+	member, operator := startMember(t, client), startStore(t, client, nil, nil)
 	checkpointAt := func(sequence int64) tenure.Checkpoint {
 		return tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(sequence)}
 	}

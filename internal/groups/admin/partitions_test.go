@@ -2,7 +2,6 @@ package admin
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,7 +16,7 @@ func TestRemovePartitions_RemovesOnlyUnowned(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	group := harness.Group(t)
-	s := startMember(t, client, 10*time.Second)
+	s := startMember(t, client)
 	require.NoError(t, s.AddPartitions(harness.Context(t), group, harness.Partitions(200)))
 	won := claimAll(t, s, harness.Claims(group, "a", []string{"7", "8"}))
 	before := revisionNow(t, client)
