@@ -380,7 +380,7 @@ func (d *distant) unansweredPut(t *testing.T, key string, call func()) (returned
 	t.Helper()
 
 	// Without a kind, the first request of a join would put nothing.
-	_, err := d.direct.Put(harness.Context(t), d.stores.Store.Session.Keys.Control(d.group, controlKind),
+	_, err := d.direct.Put(harness.Context(t), d.Store.Session.Keys.Control(d.group, controlKind),
 		encodeKind(Stream))
 	require.NoError(t, err)
 
@@ -397,7 +397,7 @@ func (d *distant) unansweredPut(t *testing.T, key string, call func()) (returned
 func TestJoin_RetriesAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.stores.Store.Session.Keys.Key(d.group, record.KindMember, "a")
+	key := d.Store.Session.Keys.Key(d.group, record.KindMember, "a")
 	var err error
 	var p *Presence
 	returned := d.unansweredPut(t, key, func() {
@@ -416,7 +416,7 @@ func TestJoin_RetriesAfterLostResponse(t *testing.T) {
 func TestJoin_OwnAbandonedRecordIsNotDuplicate(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.stores.Store.Session.Keys.Key(d.group, record.KindMember, "a")
+	key := d.Store.Session.Keys.Key(d.group, record.KindMember, "a")
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
@@ -433,7 +433,7 @@ func TestJoin_OwnAbandonedRecordIsNotDuplicate(t *testing.T) {
 func TestPresence_LeaveAfterUnknownUpdateOutcome(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	key := d.stores.Store.Session.Keys.Key(d.group, record.KindMember, "a")
+	key := d.Store.Session.Keys.Key(d.group, record.KindMember, "a")
 	p := join(t, d.stores, d.group, memberNamed("a", "i"))
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()

@@ -165,7 +165,7 @@ func TestRewriteCheckpoints_RetriesWrite(t *testing.T) {
 	looked, err := d.Read(harness.Context(t), d.group)
 	require.NoError(t, err)
 	batch := []tenure.Checkpoint{{Group: d.group, PartitionID: "1", Position: tenure.At(7)}}
-	key := d.stores.Store.Session.Keys.Key(d.group, record.KindCheckpoint, "1")
+	key := d.Store.Session.Keys.Key(d.group, record.KindCheckpoint, "1")
 	d.road.Proxy.CutToClient()
 	rewritten := make(chan error, 1)
 	go func() { rewritten <- d.RewriteCheckpoints(harness.Context(t), looked, batch, nil) }()
@@ -192,7 +192,7 @@ func TestRewriteCheckpoints_RetriesDeletion(t *testing.T) {
 	go func() {
 		rewritten <- d.RewriteCheckpoints(harness.Context(t), looked, batch, &RewriteOptions{TakeAway: true})
 	}()
-	awaitRecord(t, d.direct, d.stores.Store.Session.Keys.Key(d.group, record.KindCheckpoint, "1"),
+	awaitRecord(t, d.direct, d.Store.Session.Keys.Key(d.group, record.KindCheckpoint, "1"),
 		func(kv *mvccpb.KeyValue) bool {
 			return kv == nil
 		})
