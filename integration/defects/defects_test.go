@@ -82,7 +82,7 @@ func TestDefects_MostAreFoundBySimulation(t *testing.T) {
 }
 
 // simulated matches the packages of members, consumers and jobs.
-var simulated = regexp.MustCompile(`^balancer(/(consumer|job|internal)|$)`)
+var simulated = regexp.MustCompile(`^((balancer|consumer)(/(job|internal)|$)|internal/driver/stall)`)
 
 // look builds a test with a defect, and reports whether it fails.
 func look(t *testing.T, defect Defect, by Finder, budget time.Duration) bool {
