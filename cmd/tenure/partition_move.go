@@ -263,7 +263,7 @@ func (s *operation) resume(before *groups.Snapshot, partitions []string) error {
 		return fmt.Errorf("lift the pause: %w", err)
 	}
 
-	// With --all, the operator may not know of each pause, and of why somebody has set it.
+	// With --all, the operator may not know of each pause, or why it was set.
 	err := s.sayEach("partition", partitions, func(id string) string {
 		if pause, wasPaused := before.Controls.Paused[id]; wasPaused {
 			return "is no longer " + pause.PausedBy()

@@ -67,7 +67,7 @@ func TestRunOutput_JobWaitsForSlowReader(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 8)
 
-	// Each part's output fits in its own pipe, so all workers exit while nobody reads.
+	// Each part's output fits in its own pipe, so all workers exit before the test reads.
 	r := f.run("--on-exit", "finish", "--capacity", "8", "--output", "raw", "--", "seq", "10000")
 	r.logged(waitsForOutput, 1)
 
@@ -143,7 +143,7 @@ func TestRunOutput_FailsAfterDrainTimeout(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 
-	// The command is stopped, and nobody reads before it has exited.
+	// The command is stopped, and the test reads only after it has exited.
 	r := f.run("--drain-timeout", "1s", "--output", "raw", "--", "sh", "-c", printer)
 	r.logged(waitsForOutput, 1)
 	r.signal(syscall.SIGTERM)
@@ -159,7 +159,7 @@ func TestRunOutput_BlockedPipeStopsNothingElse(t *testing.T) {
 	f := newFleet(t, 2)
 	f.ttl = 6 * time.Second
 
-	// Standard output and standard error are one pipe, which nobody reads. The workers fill it, and ignore SIGTERM.
+	// Standard output and standard error are one pipe, which is not read. The workers fill it, and ignore SIGTERM.
 	f.redirect = func(cmd *exec.Cmd) { cmd.Stderr = cmd.Stdout }
 	blocked := f.run("--drain-timeout", "1s", "--", "sh", "-c",
 		"trap '' TERM; "+flood+" & "+flood+" >&2 &"+strings.Replace(beater, "trap 'draining=yes' TERM", "", 1))
