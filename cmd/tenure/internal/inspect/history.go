@@ -25,7 +25,8 @@ type History struct {
 	written writeTimes
 	changes []Change // oldest first
 
-	// These views are a few seconds old. A finding is shown only if the group already had it then.
+	// These views are a few seconds old. A finding is shown only if the group already had it then. That does not depend
+	// on lags or rates, so they are results of latest, and cost no memory while the group does not change.
 	before, next *View
 	nextSince    time.Time // when next was the latest
 }
@@ -77,7 +78,7 @@ func (h *History) Live(lags map[string]*int64, at time.Time) Live {
 	}
 
 	if h.next == nil {
-		h.next = v
+		h.next = h.latest()
 		h.nextSince = at
 	}
 

@@ -65,22 +65,22 @@ func collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
 
 func (m *Metrics) collectPartitions(to chan<- prometheus.Metric, v *inspect.View, now time.Time) {
 	ages := m.Groups.checkpointAges(v.Snapshot.Group, now)
+	setAge := partitionGauge(to, v, "partition_checkpoint_age_seconds",
+		"Time since the partition's checkpoint was written. Finished partitions have none.")
+	setLoad := partitionGauge(to, v, "partition_load_ratio",
+		"Events that arrive in the partition, relative to the average member.")
 
 	for _, p := range v.Partitions {
 		if p.Condition.HasEnded() {
 			continue
 		}
 
-		partition := prometheus.Labels{"group": v.Summary.Group, "partition": p.ID}
 		if age, known := ages[p.ID]; known {
-			gauge(to, "partition_checkpoint_age_seconds",
-				"Time since the partition's checkpoint was written. Finished partitions have none.",
-				age.Seconds(), partition)
+			setAge(p.ID, age.Seconds())
 		}
 
 		if p.Load != nil {
-			gauge(to, "partition_load_ratio", "Events that arrive in the partition, relative to the average member.",
-				p.Load.Share, partition)
+			setLoad(p.ID, p.Load.Share)
 		}
 	}
 }
@@ -106,6 +106,7 @@ func collectMembers(to chan<- prometheus.Metric, v *inspect.View) {
 // collectLags reports the lags that the monitor has measured at the hub, or else those that the owners have published.
 func (m *Metrics) collectLags(to chan<- prometheus.Metric, v *inspect.View) {
 	s := v.Snapshot
+	setLag := partitionGauge(to, v, "partition_lag_events", lagHelp)
 
 	lags := m.Hubs.lagsOf(s.Group)
 	if lags == nil {
@@ -119,7 +120,7 @@ func (m *Metrics) collectLags(to chan<- prometheus.Metric, v *inspect.View) {
 			events = 0
 		}
 
-		gauge(to, "partition_lag_events", lagHelp, events, prometheus.Labels{"group": v.Summary.Group, "partition": id})
+		setLag(id, events)
 	}
 }
 
@@ -136,4 +137,19 @@ func gauge(to chan<- prometheus.Metric, name, help string, value float64, of pro
 	metric := prometheus.NewGauge(prometheus.GaugeOpts{Name: "tenure_monitor_" + name, Help: help, ConstLabels: of})
 	metric.Set(value)
 	to <- metric
+}
+
+// partitionGauge returns a function that reports a gauge for one partition of a group. The partitions share one
+// description, because a scrape holds thousands of them in memory.
+func partitionGauge(to chan<- prometheus.Metric, v *inspect.View, name, help string) func(id string, value float64) {
+	desc := prometheus.NewDesc("tenure_monitor_"+name, help, []string{"group", "partition"}, nil)
+
+	return func(id string, value float64) {
+		metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, v.Summary.Group, id)
+		if err != nil {
+			metric = prometheus.NewInvalidMetric(desc, err)
+		}
+
+		to <- metric
+	}
 }
