@@ -2,6 +2,8 @@ package etcdstore
 
 import (
 	"context"
+	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -25,11 +27,13 @@ func startStore(t *testing.T, client *clientv3.Client, keeper *lease.Keeper, opt
 	t.Helper()
 	s, err := NewWithKeeper(client, keeper, append(options, nil)[0])
 	require.NoError(t, err)
+
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 		defer cancel()
 		require.NoError(t, s.Close(ctx))
 	})
+
 	return s
 }
 
@@ -57,13 +61,14 @@ func claimAll(
 func take(t *testing.T, s *Store, owner string, from ...*Claim) []*Claim {
 	t.Helper()
 	options := &ClaimOptions{}
-	for _, o := range from {
-		options.Steal = append(options.Steal, o.Record())
+	for _, claim := range from {
+		options.Steal = append(options.Steal, claim.Record())
 	}
+
 	return claimAll(t, s, from[0].record.Group, owner, idsOf(from), options)
 }
 
-// at returns a position in a partition.
+// at returns a checkpoint for a claim, which fills in the group and the partition.
 func at(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
 
 // atOf returns a checkpoint for a store that does not own the partition.
@@ -71,11 +76,13 @@ func atOf(group tenure.Group, partition string, sequence int64) tenure.Checkpoin
 	return tenure.Checkpoint{Group: group, PartitionID: partition, Position: tenure.At(sequence)}
 }
 
+// idsOf returns the partitions of claims.
 func idsOf(owned []*Claim) []string {
 	ids := make([]string, len(owned))
-	for i, o := range owned {
-		ids[i] = o.record.PartitionID
+	for i, claim := range owned {
+		ids[i] = claim.record.PartitionID
 	}
+
 	return ids
 }
 
@@ -83,13 +90,15 @@ func idsOf(owned []*Claim) []string {
 func kept(s *Store, group tenure.Group) map[string]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	kept := map[string]int64{}
-	for _, k := range s.entries {
-		if k.mustStay() && k.claim.record.Group == group {
-			kept[k.claim.record.PartitionID] = k.revision
+
+	revisions := map[string]int64{}
+	for _, known := range s.entries {
+		if known.mustStay() && known.claim.record.Group == group {
+			revisions[known.claim.record.PartitionID] = known.revision
 		}
 	}
-	return kept
+
+	return revisions
 }
 
 // requireKept requires that the store keeps the records of exactly these partitions, and that they exist in etcd.
@@ -100,6 +109,7 @@ func requireKept(t *testing.T, s *Store, group tenure.Group, partitions ...strin
 	for _, id := range partitions {
 		require.Contains(t, all, id)
 	}
+
 	requireNobodyIdle(t, s, group)
 }
 
@@ -108,11 +118,13 @@ func requireNobodyIdle(t *testing.T, s *Store, group tenure.Group) {
 	t.Helper()
 	listed, err := s.ListOwnership(harness.Context(t), group)
 	require.NoError(t, err)
+
 	stored := map[string]int64{}
-	for _, o := range listed {
-		stored[o.PartitionID], _ = record.ParseETag(o.ETag)
+	for _, ownership := range listed {
+		stored[ownership.PartitionID], _ = record.ParseETag(ownership.ETag)
 	}
-	require.Equal(t, kept(s, group), stored, "what the store keeps and what stands in etcd")
+
+	require.Equal(t, kept(s, group), stored, "the records that the store keeps, and those in etcd")
 }
 
 // awaitOwnerships waits until a group has that many records.
@@ -132,14 +144,19 @@ func sequences(
 	prefix := s.session.Keys.Key(group, record.KindCheckpoint, "")
 	resp, err := client.Get(harness.Context(t), prefix, clientv3.WithPrefix())
 	require.NoError(t, err)
-	numbers, revisions = map[string]int64{}, map[string]int64{}
+
+	numbers = map[string]int64{}
+	revisions = map[string]int64{}
 	for _, kv := range resp.Kvs {
 		_, _, id, err := s.session.Keys.Parse(string(kv.Key))
 		require.NoError(t, err)
-		c, err := record.ReadCheckpoint(group, id, kv)
+		checkpoint, err := record.ReadCheckpoint(group, id, kv)
 		require.NoError(t, err)
-		numbers[id], revisions[id] = c.Position.SequenceNumber(), kv.ModRevision
+
+		numbers[id] = checkpoint.Position.SequenceNumber()
+		revisions[id] = kv.ModRevision
 	}
+
 	return numbers, revisions
 }
 
@@ -154,15 +171,16 @@ func awaitPipeline(t *testing.T, s *Store, done func(*pipeline) bool) {
 }
 
 // awaitSent waits until a checkpoint of the claim is in flight and the given number of others are queued.
-func (o *Claim) awaitSent(t *testing.T, waiting int) {
+func (c *Claim) awaitSent(t *testing.T, waiting int) {
 	t.Helper()
-	awaitPipeline(t, o.store, func(*pipeline) bool { return o.queue.busy && len(o.queue.waiting) == waiting })
+	awaitPipeline(t, c.store, func(*pipeline) bool { return c.queue.busy && len(c.queue.waiting) == waiting })
 }
 
 // requireAtRest requires that the pipeline has no writes and no senders.
 func requireAtRest(t *testing.T, s *Store) {
 	t.Helper()
 	awaitPipeline(t, s, func(p *pipeline) bool { return p.inFlight == 0 })
+
 	s.pipeline.mu.Lock()
 	defer s.pipeline.mu.Unlock()
 	require.Zero(t, s.pipeline.active)
@@ -174,7 +192,76 @@ func revokeLease(t *testing.T, client *clientv3.Client, keeper *lease.Keeper) {
 	t.Helper()
 	term, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
+
 	_, err = client.Revoke(harness.Context(t), term.ID())
 	require.NoError(t, err)
 	<-term.Done()
+}
+
+// delayCheckpointCopy delays the next request that writes a checkpoint at a sequence number.
+func (s simulatedStore) delayCheckpointCopy(sequence int64) *lateRequest {
+	return s.late.hold(fmt.Sprintf(`"sequence_number":%d`, sequence))
+}
+
+// concurrentCheckpoints are calls of [Claim.Checkpoint] in the background, one for each claim.
+type concurrentCheckpoints struct {
+	claims []*Claim
+	errs   []error
+	calls  sync.WaitGroup
+}
+
+// checkpointEach starts a checkpoint at a sequence number for each claim.
+func checkpointEach(ctx context.Context, claims []*Claim, sequence int64) *concurrentCheckpoints {
+	c := &concurrentCheckpoints{claims: claims, errs: make([]error, len(claims))}
+	for i, claim := range claims {
+		c.calls.Go(func() { c.errs[i] = claim.Checkpoint(ctx, tenure.At(sequence)) })
+	}
+
+	return c
+}
+
+// awaitFailures waits for all calls, and returns the errors of those that have failed, by partition.
+func (c *concurrentCheckpoints) awaitFailures() map[string]error {
+	c.calls.Wait()
+
+	failures := map[string]error{}
+	for i, err := range c.errs {
+		if err != nil {
+			failures[c.claims[i].record.PartitionID] = err
+		}
+	}
+
+	return failures
+}
+
+// writerFixture is a store that owns partitions 0 to n-1 on a real etcd, and writes their checkpoints.
+type writerFixture struct {
+	t      *testing.T
+	direct *clientv3.Client // the client of the keeper and the test
+	store  *Store
+	group  tenure.Group
+	claims []*Claim // indexed by partition
+}
+
+// startWriter starts a store that owns this many partitions. The changes apply only to the store's client.
+func startWriter(t *testing.T, endpoints []string, partitions int, changes ...func(*clientv3.Config)) *writerFixture {
+	t.Helper()
+	return startWriterOn(t, etcdtest.NewClient(t, endpoints, changes...), etcdtest.NewClient(t, endpoints), partitions)
+}
+
+// startWriterOn is like startWriter, for a store that sends its requests through client.
+func startWriterOn(t *testing.T, client, direct *clientv3.Client, partitions int) *writerFixture {
+	t.Helper()
+	s := startStore(t, client, harness.StartKeeper(t, direct, 30*time.Second))
+	group := harness.Group(t)
+	claims := claimAll(t, s, group, "owner", harness.Partitions(partitions))
+
+	return &writerFixture{t: t, direct: direct, store: s, group: group, claims: claims}
+}
+
+// stored returns the sequence numbers of the checkpoints in etcd, by partition.
+func (f *writerFixture) stored() map[string]int64 {
+	f.t.Helper()
+	numbers, _ := sequences(f.t, f.direct, f.store, f.group)
+	return numbers
 }
