@@ -1,6 +1,7 @@
 package etcdstore
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -15,41 +16,51 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
-// Claims and checkpoints wait until etcd has space. One warning is logged for all of them, and nothing is lost.
+// While etcd is out of space, claims and checkpoints wait instead of failing. The store warns about it, but not once
+// for each call.
 func TestStore_WritesWaitForSpace(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
-	core, logged := observer.New(zapcore.WarnLevel)
 	client := etcd.Client(t)
+	core, logged := observer.New(zapcore.WarnLevel)
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), &Options{Logger: zap.New(core)})
+
 	group := harness.Group(t)
-	ids := harness.Partitions(20)
-	held := claimAll(t, s, group, "owner", ids[:10])
+	partitions := harness.Partitions(20)
+	owned := claimAll(t, s, group, "owner", partitions[:10])
+	unowned := partitions[10:]
+
+	// etcd runs out of space.
 	etcd.FillUp(t)
 	require.True(t, s.session.NoSpace(t.Context()))
 
+	// The owner writes a checkpoint for each of its partitions, and claims the others.
 	ctx := harness.Context(t)
-	done := make(chan error, len(held)+1)
-	for _, o := range held {
-		go func() { done <- o.Checkpoint(ctx, tenure.At(1)) }()
+	calls := len(owned) + 1
+	returned := make(chan error, calls)
+	for _, claim := range owned {
+		go func() { returned <- claim.Checkpoint(ctx, tenure.At(1)) }()
 	}
 	go func() {
-		won, err := s.Claim(ctx, group, "owner", ids[10:], nil)
-		if err == nil && len(won) != 10 {
-			err = tenure.ErrOwnershipLost
+		won, err := s.Claim(ctx, group, "owner", unowned, nil)
+		if err == nil && len(won) != len(unowned) {
+			err = fmt.Errorf("won %d of %d partitions", len(won), len(unowned))
 		}
-		done <- err
+		returned <- err
 	}()
-	require.Eventually(t, func() bool { return logged.Len() > 0 }, harness.Timeout, 10*time.Millisecond)
-	for _, entry := range logged.All() {
-		require.Equal(t, "requests to etcd fail (will retry)", entry.Message)
-		require.Contains(t, entry.ContextMap()["error"], tenure.ErrNoSpace.Error())
-	}
-	require.Empty(t, done, "nothing has been given up")
 
-	etcd.FreeSpace(t)
-	for range len(held) + 1 {
-		require.NoError(t, <-done)
+	// The store logs the reason, and all calls keep waiting.
+	require.Eventually(t, func() bool { return logged.Len() > 0 }, harness.Timeout, 10*time.Millisecond)
+	for _, warning := range logged.All() {
+		require.Equal(t, "requests to etcd fail (will retry)", warning.Message)
+		require.Contains(t, warning.ContextMap()["error"], tenure.ErrNoSpace.Error())
 	}
-	require.Less(t, logged.Len(), len(held), "once for all")
+	require.Empty(t, returned)
+
+	// An operator frees space, and all calls succeed.
+	etcd.FreeSpace(t)
+	for range calls {
+		require.NoError(t, <-returned)
+	}
+	require.Less(t, logged.Len(), len(owned), "the calls share their warnings")
 }
