@@ -1,89 +1,97 @@
 package etcdstore
 
 import (
-	"sync"
 	"testing"
-	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
-	"github.com/tenure-go/tenure/internal/metrics"
 )
 
-func TestMetrics_ClaimAndCheckpointOutcomes(t *testing.T) {
+// Claims are counted by partition, not by call.
+func TestMetrics_ClaimOutcomes(t *testing.T) {
 	t.Parallel()
-	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	a := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
-	b := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
+	client := etcdtest.NewClient(t, etcdtest.Shared())
+	group := harness.Group(t)
+	a := startWithKeeper(t, client)
+	b := startWithKeeper(t, client)
 
-	won := claimAll(t, a, group, "a", harness.Partitions(3))
-	lost, err := b.Claim(harness.Context(t), group, "b", harness.Partitions(2), nil)
+	// One owner wins three partitions, and another tries to claim two of them.
+	claimAll(t, a, group, "a", harness.Partitions(3))
+	won, err := b.Claim(harness.Context(t), group, "b", harness.Partitions(2), nil)
 	require.NoError(t, err)
-	require.Empty(t, lost)
+	require.Empty(t, won)
+
+	require.Equal(t, 3, testkit.ReadMetrics(t, a.Metrics())[`tenure_claims_total{outcome="won"}`])
 	require.Equal(t, 2, testkit.ReadMetrics(t, b.Metrics())[`tenure_claims_total{outcome="lost"}`])
-
-	for i, o := range won {
-		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(int64(i))))
-	}
-	take(t, b, "b", won[0])
-	require.ErrorIs(t, won[0].Checkpoint(harness.Context(t), tenure.At(9)),
-		tenure.ErrOwnershipLost)
-	require.NoError(t, b.SetCheckpoint(harness.Context(t), atOf(group, "1", 9)), "without a fence the last one wins")
-	require.ErrorIs(t, won[1].Checkpoint(harness.Context(t), tenure.At(9)),
-		tenure.ErrCheckpointConflict)
-
-	read := testkit.ReadMetrics(t, a.Metrics())
-	require.Equal(t, 3, read[`tenure_claims_total{outcome="won"}`])
-	require.Equal(t, 3, read[`tenure_checkpoints_total{outcome="durable"}`])
-	require.Equal(t, 1, read[`tenure_checkpoints_total{outcome="ownership_lost"}`])
-	require.Equal(t, 1, read[`tenure_checkpoints_total{outcome="conflict"}`])
-	require.Equal(t, 3, read["tenure_checkpoint_duration_seconds"])
-	require.Equal(t, 5, read["tenure_checkpoint_batch_partitions"], "each waited for the one before")
-	require.Equal(t, 2, read["tenure_partitions_owned"])
-	require.Equal(t, 1, read["tenure_lease_grants_total"], "the keeper's are there, too")
 }
 
-// TestMetrics_SupersededWrites queues many writes of one partition behind one that gets no response.
+// Each checkpoint is counted with its outcome, but only durable ones count toward the latency.
+func TestMetrics_CheckpointOutcomes(t *testing.T) {
+	t.Parallel()
+	client := etcdtest.Start(t).Client(t)
+	group := harness.Group(t)
+	a := startWithKeeper(t, client)
+	b := startWithKeeper(t, client)
+	won := claimAll(t, a, group, "a", harness.Partitions(3))
+
+	// Three checkpoints succeed.
+	for i, claim := range won {
+		require.NoError(t, claim.Checkpoint(harness.Context(t), tenure.At(int64(i))))
+	}
+
+	// One is rejected because its partition was stolen.
+	take(t, b, "b", won[0])
+	require.ErrorIs(t, won[0].Checkpoint(harness.Context(t), tenure.At(9)), tenure.ErrOwnershipLost)
+
+	// One conflicts with a tool's.
+	require.NoError(t, b.SetCheckpoint(harness.Context(t), atOf(group, "1", 9)))
+	require.ErrorIs(t, won[1].Checkpoint(harness.Context(t), tenure.At(9)), tenure.ErrCheckpointConflict)
+
+	// For a histogram, these values are the numbers of observations.
+	values := testkit.ReadMetrics(t, a.Metrics())
+	require.Equal(t, 3, values[`tenure_checkpoints_total{outcome="durable"}`])
+	require.Equal(t, 1, values[`tenure_checkpoints_total{outcome="ownership_lost"}`])
+	require.Equal(t, 1, values[`tenure_checkpoints_total{outcome="conflict"}`])
+	require.Equal(t, 3, values["tenure_checkpoint_duration_seconds"])
+	require.Equal(t, 5, values["tenure_checkpoint_batch_partitions"], "each checkpoint had its own request")
+	require.Equal(t, 2, values["tenure_partitions_owned"], "the store keeps a partition after a conflict")
+}
+
+// A superseded checkpoint is never sent, but it counts as durable, because its caller is told so.
 func TestMetrics_SupersededWrites(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
-	d.cut()
+	claim := d.own(t, "0")[0]
+
+	// The network holds the first checkpoint, and the others queue behind it.
 	const writes = 5
-	var returned sync.WaitGroup
-	for i := range writes {
-		returned.Go(func() { _ = o.Checkpoint(harness.Context(t), tenure.At(int64(i))) })
-		o.awaitSent(t, i)
+	d.cut()
+	checkpoints := make([]*callInFlight, writes)
+	for i := range checkpoints {
+		checkpoints[i] = claim.beginCheckpoint(t, int64(i))
+		claim.awaitSent(t, i)
 	}
-	d.road.Deliver()
-	returned.Wait()
-	read := testkit.ReadMetrics(t, d.Metrics())
-	require.Equal(t, writes, read[`tenure_checkpoints_total{outcome="durable"}`])
-	require.Equal(t, writes-2, read["tenure_checkpoints_folded_total"], "the first and the last were written")
-	require.Equal(t, 2, read["tenure_checkpoint_batch_partitions"])
+
+	// It recovers, and the last checkpoint supersedes all that were queued before it.
+	d.deliverHeld()
+	for _, checkpoint := range checkpoints {
+		require.NoError(t, checkpoint.wait())
+	}
+
+	values := testkit.ReadMetrics(t, d.Metrics())
+	require.Equal(t, writes, values[`tenure_checkpoints_total{outcome="durable"}`])
+	require.Equal(t, writes-2, values["tenure_checkpoints_folded_total"])
+	require.Equal(t, 2, values["tenure_checkpoint_batch_partitions"], "only the first and the last were sent")
 }
 
-// CountNothing disables the metrics of an idle store, for benchmarks, and returns a function that restores them.
-func (s *Store) CountNothing() (again func()) {
-	before := s.meters
-	count := func(m *meters) { s.meters, s.pipeline.env.sent = m, m.countBatch }
-	var nothing silent
-	count(&meters{metrics.Store{
-		Claims: before.Claims, Checkpoints: before.Checkpoints, Folded: nothing, Latency: nothing, Batch: nothing,
-	}})
-	return func() { count(before) }
+// A program registers one collector for the store and its lease.
+func TestMetrics_IncludeKeepers(t *testing.T) {
+	t.Parallel()
+	s := startWithKeeper(t, etcdtest.NewClient(t, etcdtest.Shared()))
+
+	require.Equal(t, 1, testkit.ReadMetrics(t, s.Metrics())["tenure_lease_grants_total"])
 }
-
-// silent is a counter and a histogram that does nothing.
-type silent struct{ prometheus.Metric }
-
-func (silent) Describe(chan<- *prometheus.Desc) {}
-func (silent) Collect(chan<- prometheus.Metric) {}
-func (silent) Inc()                             {}
-func (silent) Add(float64)                      {}
-func (silent) Observe(float64)                  {}

@@ -7,398 +7,266 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/network"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// distant is a store behind a faulty network.
-type distant struct {
-	*Store
-
-	road   *network.Route
-	sent   *network.TxnCounter
-	server *network.TxnCounter
-	direct *clientv3.Client
-	near   *Store // another store, on a good one
-	group  tenure.Group
-}
-
-func startDistant(t *testing.T) *distant {
-	t.Helper()
-	return startDistantFor(t, 10*time.Second)
-}
-
-// startDistantFor sets how soon the store's keeper notices the end of its lease: within a third of that.
-func startDistantFor(t *testing.T, ttl time.Duration) *distant {
-	t.Helper()
-	cluster, server := network.StartEtcd(t)
-	d := &distant{sent: network.NewTxnCounter(), server: server, direct: cluster.Client(t), group: harness.Group(t)}
-	d.road = network.NewRoute(t, cluster, d.sent.OnClient)
-	d.Store = startStore(t, d.road.Client, harness.StartKeeper(t, d.direct, ttl))
-	d.near = startStore(t, d.direct, harness.StartKeeper(t, d.direct, 10*time.Second))
-	return d
-}
-
-// cut has the network hold what the store sends.
-func (d *distant) cut() { d.road.Hold(d.session.Txn) }
-
-// dropResponses runs call and drops the responses, while etcd applies n records.
-func (d *distant) dropResponses(t *testing.T, n int, call func()) (returned *sync.WaitGroup) {
-	t.Helper()
-	before := d.server.Sum(d.server.IDs()).Applied
-	var cut sync.Once
-	d.sent.SetHooks(func(*pb.TxnRequest) { cut.Do(d.road.Proxy.CutToClient) }, nil)
-	returned = &sync.WaitGroup{}
-	returned.Go(call)
-	d.server.Wait(t, "records", func(counts map[string]network.TxnCount) bool {
-		applied := 0
-		for _, c := range counts {
-			applied += c.Applied
-		}
-		return applied == before+n
-	})
-	return returned
-}
-
+// If the response to a claim is lost, the store resends the request and recognizes its own records. Otherwise it would
+// take them for another owner's, and the partitions would have no handler.
 func TestClaim_LostResponseResolvedByRetry(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	ids := harness.Partitions(100)
-	var won []*Claim
-	var err error
-	returned := d.dropResponses(t, len(ids), func() { won, err = d.Claim(harness.Context(t), d.group, "owner", ids, nil) })
-	d.road.LoseConnection()
-	returned.Wait()
-	require.NoError(t, err)
-	require.Equal(t, ids, idsOf(won), "each winner is reported once, in the order of the claims")
-	sum := d.server.Sum(d.server.IDs())
-	require.Equal(t, len(ids), sum.Applied, "no claim was applied twice")
-	require.Greater(t, sum.Copies, len(ids))
+	partitions := harness.Partitions(100)
+
+	// etcd applies the claims, but the responses are lost.
+	d.holdResponses()
+	claim := d.beginClaim(t, partitions, nil)
+	d.awaitApplied(t, len(partitions))
+	d.breakConnection()
+
+	// The caller gets each partition once, in argument order.
+	require.NoError(t, claim.wait())
+	require.Equal(t, partitions, idsOf(claim.won))
+
+	// etcd has received further copies, and has applied none of them.
+	received := d.server.Sum(d.server.IDs())
+	require.Greater(t, received.Copies, len(partitions))
+	require.Equal(t, len(partitions), received.Applied)
+
+	// The fences are those of the first copies.
 	requireNobodyIdle(t, d.Store, d.group)
-	require.NoError(t, won[99].Checkpoint(harness.Context(t), tenure.At(1)))
+	require.NoError(t, claim.won[99].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
+// A caller that stops waiting for a claim gets ErrOutcomeUnknown, never a guess. It runs no handlers, so the store
+// releases whatever the claim has won.
 func TestClaim_OutcomeUnknownWhenCanceled(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	ctx, cancel := context.WithCancel(harness.Context(t))
-	defer cancel()
-	ids := harness.Partitions(10)
-	var won []*Claim
-	var err error
-	returned := d.dropResponses(t, len(ids), func() { won, err = d.Claim(ctx, d.group, "owner", ids, nil) })
-	cancel()
-	returned.Wait()
-	require.Empty(t, won)
+	partitions := harness.Partitions(10)
+
+	// etcd applies the claims, but the caller gives up before the response arrives.
+	d.holdResponses()
+	claim := d.beginClaim(t, partitions, nil)
+	d.awaitApplied(t, len(partitions))
+	err := claim.giveUp()
+
+	require.Empty(t, claim.won)
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 	require.ErrorIs(t, err, context.Canceled)
 	require.NotErrorIs(t, err, tenure.ErrOwnershipLost)
-	d.road.Deliver()
+
+	// The network recovers, and an audit deletes the records.
+	d.deliverHeld()
 	awaitOwnerships(t, d.near, d.group, 0)
 	requireNobodyIdle(t, d.Store, d.group)
 }
 
-// TestClaim_PartialSuccessReturnsWinnersAndError cancels a call between its first transactions and its last.
+// A call that is canceled between its transactions returns the claims that it has won, together with the error.
+// Otherwise the store would keep partitions that the caller does not know of.
 func TestClaim_PartialSuccessReturnsWinnersAndError(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	d.session.Txn.Limits.Reduce(rpctypes.ErrTooManyOps, make([]txn.Cond, 16)...) // claims travel in several transactions
-	ids := harness.Partitions(96)
-	ctx, cancel := context.WithCancel(harness.Context(t))
-	defer cancel()
-	// Eight transactions are answered before the network holds the next, as many as go at a time.
-	const answered, stuck = 8, txn.MaxRequestsInFlight
-	var mu sync.Mutex
-	var begun, ended, early int // early is how many claims are answered
-	var late []string
-	cut, held := make(chan struct{}), make(chan struct{})
-	d.sent.SetHooks(func(req *pb.TxnRequest) {
-		mu.Lock()
-		begun++
-		n := begun
-		if n <= answered {
-			early += len(network.IDsIn(req))
-		} else if n <= answered+stuck {
-			late = slices.AppendSeq(late, maps.Keys(network.IDsIn(req)))
-		}
-		mu.Unlock()
-		if n > answered {
-			<-cut
-		}
-		if n == answered+stuck {
-			close(held)
-		}
-	}, func(*pb.TxnRequest) {
-		mu.Lock()
-		defer mu.Unlock()
-		if ended++; ended == answered {
-			d.cut()
-			close(cut)
-		}
-	})
-	var won []*Claim
-	var err error
-	var returned sync.WaitGroup
-	returned.Go(func() { won, err = d.Claim(ctx, d.group, "owner", ids, nil) })
-	<-held
-	d.road.AwaitHeld(t, late)
+
+	// The store believes that etcd's transactions are small, so it needs many for these claims.
+	d.session.Txn.Limits.Reduce(rpctypes.ErrTooManyOps, make([]txn.Cond, 16)...)
+	partitions := harness.Partitions(96)
+
+	// etcd answers eight of them, and the network holds the next ones.
+	cut := d.cutMidCall(8)
+	claim := d.beginClaim(t, partitions, nil)
+	answered, held := cut.await(t)
+
+	// The caller gives up. The cancellation does not reach etcd.
 	d.road.DropWrites()
-	cancel()
-	returned.Wait()
-	require.Len(t, won, early)
+	err := claim.giveUp()
+	require.Len(t, claim.won, len(answered))
 	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown, "some were under way")
-	d.road.LoseConnection()
-	d.road.Deliver()
+	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+
+	// The held claims arrive late, and win.
+	d.breakConnection()
+	d.deliverHeld()
 	d.server.Wait(t, "late copies", func(counts map[string]network.TxnCount) bool {
-		return !slices.ContainsFunc(late, func(id string) bool { return counts[id].Applied == 0 })
+		return !slices.ContainsFunc(held, func(id string) bool { return counts[id].Applied == 0 })
 	})
-	awaitOwnerships(t, d.near, d.group, len(won))
-	requireKept(t, d.Store, d.group, idsOf(won)...)
+
+	// An audit deletes their records, and leaves those that the caller knows of.
+	awaitOwnerships(t, d.near, d.group, len(claim.won))
+	requireKept(t, d.Store, d.group, idsOf(claim.won)...)
 }
 
-// awaitClosing waits until a store has begun to close.
-func awaitClosing(t *testing.T, s *Store) {
-	t.Helper()
-	require.Eventually(t, func() bool {
-		call, err := s.session.Begin(t.Context())
-		if err == nil {
-			call.Done()
-		}
-		return errors.Is(err, tenure.ErrClosed)
-	}, harness.Timeout, time.Millisecond)
-}
-
+// If the response to a checkpoint is lost, the store resends the request and recognizes its own write. Otherwise it
+// would report a conflict with itself.
 func TestCheckpoint_LostResponseResolvedByRetry(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	won := claimAll(t, d.Store, d.group, "owner", harness.Partitions(writesInFlight))
-	var errs []error
-	var mu sync.Mutex
-	returned := d.dropResponses(t, len(won), func() {
-		var writing sync.WaitGroup
-		for _, o := range won {
-			writing.Go(func() {
-				err := o.Checkpoint(harness.Context(t), tenure.At(1))
-				mu.Lock()
-				defer mu.Unlock()
-				errs = append(errs, err)
-			})
-		}
-		writing.Wait()
-	})
-	_, was := sequences(t, d.direct, d.Store, d.group)
-	d.road.LoseConnection()
-	returned.Wait()
-	require.Equal(t, make([]error, len(won)), errs)
-	_, is := sequences(t, d.direct, d.Store, d.group)
-	require.Equal(t, was, is, "the second copies changed nothing")
-	for _, o := range won {
-		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(2)),
-			"the chain goes on")
+	won := d.own(t, harness.Partitions(writesInFlight)...)
+
+	// etcd applies a checkpoint of each partition, but the responses are lost.
+	d.holdResponses()
+	checkpoints := beginCall(t, func(ctx context.Context) error { return errors.Join(writeOnEachClaim(ctx, won, 1)...) })
+	d.awaitApplied(t, len(won))
+	_, revisionsBefore := sequences(t, d.direct, d.Store, d.group)
+	d.breakConnection()
+
+	// All calls succeed, and their second copies change nothing.
+	require.NoError(t, checkpoints.wait())
+	_, revisionsAfter := sequences(t, d.direct, d.Store, d.group)
+	require.Equal(t, revisionsBefore, revisionsAfter)
+
+	// The next checkpoints expect the revisions of the first copies.
+	for _, claim := range won {
+		require.NoError(t, claim.Checkpoint(harness.Context(t), tenure.At(2)))
 	}
 }
 
+// A checkpoint must know which revision it replaces. So it waits for the response to the previous one, even if that
+// one's caller has given up.
 func TestCheckpoint_UnknownOutcomeResolvedBeforeNext(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
-	ctx, cancel := context.WithCancel(harness.Context(t))
-	defer cancel()
-	var err error
-	returned := d.dropResponses(t, 1, func() { err = o.Checkpoint(ctx, tenure.At(1)) })
-	cancel()
-	returned.Wait()
+	claim := d.own(t, "0")[0]
+
+	// etcd applies checkpoint 1, but its caller gives up before the response arrives.
+	d.holdResponses()
+	first := claim.beginCheckpoint(t, 1)
+	d.awaitApplied(t, 1)
+	err := first.giveUp()
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 	require.ErrorIs(t, err, context.Canceled)
-	waiting, stop := context.WithCancel(harness.Context(t))
-	var second error
-	returned.Go(func() { second = o.Checkpoint(waiting, tenure.At(2)) })
-	o.awaitSent(t, 1)
-	stop()
-	returned.Wait()
-	require.ErrorIs(t, second, context.Canceled)
-	require.NotErrorIs(t, second, tenure.ErrOutcomeUnknown, "it was taken back before it was sent")
-	d.road.Deliver()
-	require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(3)))
-	numbers, _ := sequences(t, d.direct, d.Store, d.group)
-	require.Equal(t, map[string]int64{"0": 3}, numbers)
+
+	// Checkpoint 2 queues behind it, and its caller gives up too. It was never sent, so its outcome is known.
+	second := claim.beginCheckpoint(t, 2)
+	claim.awaitSent(t, 1)
+	err = second.giveUp()
+	require.ErrorIs(t, err, context.Canceled)
+	require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
+
+	// The response arrives, and checkpoint 3 replaces checkpoint 1 without a conflict.
+	d.deliverHeld()
+	require.NoError(t, claim.Checkpoint(harness.Context(t), tenure.At(3)))
+	require.Equal(t, map[string]int64{"0": 3}, d.positions(t))
 }
 
-// TestCheckpoint_OutcomeWhenStolenInFlight steals a partition while one of its checkpoints is in flight. The outcome of
-// that checkpoint is known only if nothing was written since.
-func TestCheckpoint_OutcomeWhenStolenInFlight(t *testing.T) {
-	t.Parallel()
-	t.Run("written and replaced", func(t *testing.T) {
-		t.Parallel()
-		d := startDistant(t)
-		o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
-		var err error
-		returned := d.dropResponses(t, 1, func() { err = o.Checkpoint(harness.Context(t), tenure.At(1)) })
-		require.NoError(t, take(t, d.near, "other", o)[0].Checkpoint(harness.Context(t), tenure.At(2)))
-		d.road.LoseConnection()
-		returned.Wait()
-		require.ErrorIs(t, err, tenure.ErrOwnershipLost)
-		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
-		numbers, _ := sequences(t, d.direct, d.Store, d.group)
-		require.Equal(t, map[string]int64{"0": 2}, numbers)
-		require.Empty(t, kept(d.Store, d.group))
-	})
-	t.Run("not written", func(t *testing.T) {
-		t.Parallel()
-		d := startDistant(t)
-		o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
-		d.cut()
-		before := d.sent.IDs()
-		var err error
-		var returned sync.WaitGroup
-		returned.Go(func() { err = o.Checkpoint(harness.Context(t), tenure.At(1)) })
-		d.sent.Wait(t, "a checkpoint", func(counts map[string]network.TxnCount) bool { return len(counts) > len(before) })
-		late := slices.DeleteFunc(d.sent.IDs(), func(id string) bool { return slices.Contains(before, id) })
-		d.road.AwaitHeld(t, late)
-		take(t, d.near, "other", o)
-		d.road.LoseConnection()
-		returned.Wait()
-		require.ErrorIs(t, err, tenure.ErrOwnershipLost)
-		require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
-		d.road.Deliver()
-		d.server.Wait(t, "the late copy", func(counts map[string]network.TxnCount) bool {
-			return counts[late[0]].Copies == 2
-		})
-		numbers, _ := sequences(t, d.direct, d.Store, d.group)
-		require.Empty(t, numbers)
-	})
-}
-
-// TestClose_CanceledWithWritesInFlight closes a store with a canceled context while its writes get no responses. The
-// store still revokes its lease.
-func TestClose_CanceledWithWritesInFlight(t *testing.T) {
+// If the next owner has replaced the checkpoint, a retry cannot tell whether its first copy was applied. The error
+// must not promise that nothing was written.
+func TestCheckpoint_OutcomeUnknownIfStolenAndReplaced(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	o := claimAll(t, d.Store, d.group, "owner", harness.Partitions(2))
-	var sent, waiting, claim error
-	d.cut()
-	var returned sync.WaitGroup
-	returned.Go(func() { sent = o[0].Checkpoint(context.Background(), tenure.At(1)) })
-	o[0].awaitSent(t, 0)
-	returned.Go(func() { waiting = o[0].Checkpoint(context.Background(), tenure.At(2)) })
-	o[0].awaitSent(t, 1)
-	before := len(d.sent.IDs())
-	returned.Go(func() {
-		_, claim = d.Claim(context.Background(), d.group, "owner", []string{"2"}, nil)
-	})
-	d.sent.Wait(t, "a claim", func(counts map[string]network.TxnCount) bool { return len(counts) > before })
+	claim := d.own(t, "0")[0]
 
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	require.NoError(t, d.Close(ctx))
-	returned.Wait()
-	require.ErrorIs(t, sent, tenure.ErrOutcomeUnknown)
-	require.ErrorIs(t, sent, tenure.ErrClosed)
-	require.ErrorIs(t, waiting, tenure.ErrClosed)
-	require.NotErrorIs(t, waiting, tenure.ErrOutcomeUnknown)
-	require.ErrorIs(t, claim, tenure.ErrOutcomeUnknown)
-	require.ErrorIs(t, claim, tenure.ErrClosed)
-	require.NoError(t, d.Close(context.Background()))
+	// etcd applies checkpoint 1, and the network holds the response.
+	d.holdResponses()
+	checkpoint := claim.beginCheckpoint(t, 1)
+	d.awaitApplied(t, 1)
 
-	_, err := d.Claim(harness.Context(t), d.group, "owner", []string{"3"}, nil)
-	require.ErrorIs(t, err, tenure.ErrClosed)
-	err = o[1].Checkpoint(harness.Context(t), tenure.At(1))
-	require.ErrorIs(t, err, tenure.ErrClosed)
-	require.ErrorIs(t, d.SetCheckpoint(harness.Context(t), atOf(d.group, "1", 1)), tenure.ErrClosed)
+	// Another owner steals the partition, and writes checkpoint 2.
+	thief := take(t, d.near, "other", claim)[0]
+	require.NoError(t, thief.Checkpoint(harness.Context(t), tenure.At(2)))
+
+	// The response is lost, and etcd rejects the retry.
+	d.breakConnection()
+	err := checkpoint.wait()
+	require.ErrorIs(t, err, tenure.ErrOwnershipLost)
+	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+	require.Equal(t, map[string]int64{"0": 2}, d.positions(t))
+	require.Empty(t, kept(d.Store, d.group))
 }
 
-// TestClose_WaitsForWrites closes a store while its writes are on a slow link.
-func TestClose_WaitsForWrites(t *testing.T) {
+// If a retry finds a new owner and an unchanged checkpoint, its outcome is known: no copy was applied, and the fence
+// rejects those that are still on their way.
+func TestCheckpoint_OutcomeKnownIfStolenAndUnchanged(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	won := claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
+	claim := d.own(t, "0")[0]
+
+	// The network holds the first copy of a checkpoint, and another owner steals the partition.
 	d.cut()
-	errs := make([]error, len(won))
-	var returned sync.WaitGroup
-	for i, o := range won {
-		returned.Go(func() {
-			errs[i] = o.Checkpoint(harness.Context(t), tenure.At(1))
-		})
+	checkpoint := claim.beginCheckpoint(t, 1)
+	held := d.awaitHeld(t, 1)[0]
+	take(t, d.near, "other", claim)
+
+	// The store reconnects, and etcd rejects the retry.
+	d.breakConnection()
+	err := checkpoint.wait()
+	require.ErrorIs(t, err, tenure.ErrOwnershipLost)
+	require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
+
+	// The first copy arrives, and writes nothing either.
+	d.deliverHeld()
+	d.server.Wait(t, "the late copy", func(counts map[string]network.TxnCount) bool { return counts[held].Copies == 2 })
+	require.Empty(t, d.positions(t))
+}
+
+// midCallCut cuts the network in the middle of a call that sends many transactions, several of them concurrently.
+type midCallCut struct {
+	store   *distant
+	allowed int           // how many transactions are answered
+	isCut   chan struct{} // closed when they all are
+	isStuck chan struct{} // closed when the call has begun as many more as it sends concurrently
+
+	mu             sync.Mutex
+	begun, ended   int      // transactions
+	answered, held []string // IDs of records
+}
+
+// cutMidCall lets etcd answer the store's next transactions, and makes the network hold all later ones.
+func (d *distant) cutMidCall(allowed int) *midCallCut {
+	c := &midCallCut{store: d, allowed: allowed, isCut: make(chan struct{}), isStuck: make(chan struct{})}
+	d.sent.SetHooks(c.beforeRequest, c.afterResponse)
+
+	return c
+}
+
+// await waits until the call is stuck. It returns the IDs of the records in the answered transactions, and in the held
+// ones.
+func (c *midCallCut) await(t *testing.T) (answered, held []string) {
+	t.Helper()
+	<-c.isStuck
+	c.store.road.AwaitHeld(t, c.held)
+
+	return c.answered, c.held
+}
+
+func (c *midCallCut) beforeRequest(request *pb.TxnRequest) {
+	ids := maps.Keys(network.IDsIn(request))
+	last := c.allowed + txn.MaxRequestsInFlight
+
+	c.mu.Lock()
+	c.begun++
+	number := c.begun
+	if number <= c.allowed {
+		c.answered = slices.AppendSeq(c.answered, ids)
+	} else if number <= last {
+		c.held = slices.AppendSeq(c.held, ids)
 	}
-	awaitPipeline(t, d.Store, func(p *pipeline) bool { return p.active == len(won) })
-	closed := make(chan error, 1)
-	go func() { closed <- d.Close(harness.Context(t)) }()
-	awaitClosing(t, d.Store)
-	d.road.Deliver()
-	require.NoError(t, <-closed)
-	returned.Wait()
-	require.NoError(t, errors.Join(errs...))
-	numbers, _ := sequences(t, d.direct, d.Store, d.group)
-	require.Len(t, numbers, len(won))
+	c.mu.Unlock()
+
+	// A later transaction may begin while the allowed ones are in flight, and must not slip through before the cut.
+	if number > c.allowed {
+		<-c.isCut
+	}
+
+	if number == last {
+		close(c.isStuck)
+	}
 }
 
-// TestClose_WaitsForAbandonedWrites closes a store while an abandoned checkpoint is in flight.
-func TestClose_WaitsForAbandonedWrites(t *testing.T) {
-	t.Parallel()
-	d := startDistant(t)
-	won := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
-	d.cut()
-	ctx, giveUp := context.WithCancel(t.Context())
-	written := make(chan error, 1)
-	go func() { written <- won.Checkpoint(ctx, tenure.At(1)) }()
-	won.awaitSent(t, 0)
-	giveUp()
-	require.ErrorIs(t, <-written, tenure.ErrOutcomeUnknown)
-	closed := make(chan error, 1)
-	go func() { closed <- d.Close(harness.Context(t)) }()
-	awaitClosing(t, d.Store)
-	d.road.LoseConnection() // so that it has to be sent again
-	require.NoError(t, <-closed)
-	numbers, _ := sequences(t, d.direct, d.near, d.group)
-	require.Equal(t, map[string]int64{"0": 1}, numbers)
-}
+func (c *midCallCut) afterResponse(*pb.TxnRequest) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-// In TestClose_RejectsWritesAfterDrain, a call that started before Close tries to write after Close has waited for
-// all writes. The pipeline belongs to another store and keeps running.
-func TestClose_RejectsWritesAfterDrain(t *testing.T) {
-	t.Parallel()
-	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	s, err := startStore(t, client, nil).withKeeper(harness.StartKeeper(t, client, 10*time.Second))
-	require.NoError(t, err)
-	o := claimAll(t, s, group, "owner", []string{"0"})[0]
-	call, err := s.session.Begin(t.Context())
-	require.NoError(t, err)
-	closed := make(chan error, 1)
-	go func() { closed <- s.Close(harness.Context(t)) }()
-	<-s.session.Context().Done()
-	require.ErrorIs(t, s.enqueue(&write{claim: o, queue: &o.queue}), tenure.ErrClosed)
-	call.Done()
-	require.NoError(t, <-closed)
-}
-
-// TestClose_UnblocksClaimWaitingForLease closes a store whose keeper has no trusted term.
-func TestClose_UnblocksClaimWaitingForLease(t *testing.T) {
-	t.Parallel()
-	cluster := etcdtest.Start(t)
-	client, group := cluster.Client(t), harness.Group(t)
-	keeper := harness.StartKeeper(t, client, time.Second)
-	s := startStore(t, client, keeper)
-	term, err := keeper.Term(harness.Context(t))
-	require.NoError(t, err)
-	cluster.Node(0).Stop()
-	<-term.Done()
-	claimed := make(chan error, 1)
-	go func() {
-		_, err := s.Claim(context.Background(), group, "owner", []string{"0"}, nil)
-		claimed <- err
-	}()
-	s.stop(harness.Context(t))
-	require.ErrorIs(t, <-claimed, tenure.ErrClosed)
-	cluster.Node(0).Restart() // for the keeper to revoke its lease
+	c.ended++
+	if c.ended == c.allowed {
+		c.store.cut()
+		close(c.isCut)
+	}
 }
