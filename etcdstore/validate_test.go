@@ -11,25 +11,33 @@ import (
 	"github.com/tenure-go/tenure/internal/session"
 )
 
+// orders is a valid group.
 var orders = tenure.Group{
 	Namespace: "contoso.servicebus.windows.net", Stream: "orders", Name: "$Default",
 }
 
+// A claim may be empty or relinquish its partitions. A malformed ETag is no error either: it only matches no record.
+func TestValidate_AcceptsUnusualClaims(t *testing.T) {
+	t.Parallel()
+	s := validatingStore()
+
+	_, err := s.wanted(orders, "pod-1", nil, &ClaimOptions{})
+	require.NoError(t, err)
+
+	malformed := []tenure.Ownership{{Group: orders, PartitionID: "0", ETag: "no number"}}
+	_, err = s.wanted(orders, "", []string{"0", "1"}, &ClaimOptions{Steal: malformed})
+	require.NoError(t, err)
+}
+
+// All invalid arguments of a claim are reported together, each with its name.
 func TestValidate_Claims(t *testing.T) {
 	t.Parallel()
-	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
-	validate := func(group tenure.Group, owner string, partitions []string, options ClaimOptions) error {
-		_, err := s.wanted(group, owner, partitions, &options)
-		return err
-	}
 	because := func(reason string) ClaimOptions {
 		return ClaimOptions{Explain: func(string) (string, string) { return reason, "" }}
 	}
-	elsewhere := orders
-	elsewhere.Name = "other"
+	otherGroup := orders
+	otherGroup.Name = "other"
 	listed := []tenure.Ownership{{Group: orders, PartitionID: "0", ETag: "no number"}}
-	require.NoError(t, validate(orders, "pod-1", nil, ClaimOptions{}))
-	require.NoError(t, validate(orders, "", []string{"0", "1"}, ClaimOptions{Steal: listed}))
 
 	tests := map[string]struct {
 		group      tenure.Group
@@ -64,22 +72,27 @@ func TestValidate_Claims(t *testing.T) {
 			options: because(strings.Repeat("r", record.MaxBytes/2)), fields: []string{"partitions[0].PartitionID"},
 		},
 		"another group": {
-			group: elsewhere, partitions: []string{"0"}, options: ClaimOptions{Steal: listed},
+			group: otherGroup, partitions: []string{"0"}, options: ClaimOptions{Steal: listed},
 			fields: []string{"ClaimOptions.Steal[0].Group"},
 		},
 	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			requireFields(t, tt.fields, validate(tt.group, tt.owner, tt.partitions, tt.options))
+			_, err := validatingStore().wanted(tt.group, tt.owner, tt.partitions, &tt.options)
+			requireFields(t, tt.fields, err)
 		})
 	}
 }
 
+// A checkpoint needs a group, a partition and any kind of position. All its invalid fields are reported together.
 func TestValidate_Checkpoint(t *testing.T) {
 	t.Parallel()
-	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
-	invalid, large := "\xff", strings.Repeat("o", record.MaxBytes)
+	s := validatingStore()
+	invalid := "\xff"
+	large := strings.Repeat("o", record.MaxBytes)
+
 	tests := map[string]struct {
 		checkpoint tenure.Checkpoint
 		fields     []string
@@ -101,6 +114,7 @@ func TestValidate_Checkpoint(t *testing.T) {
 			[]string{"checkpoint.PartitionID"},
 		},
 	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -109,19 +123,44 @@ func TestValidate_Checkpoint(t *testing.T) {
 	}
 }
 
-// Keys and values count as they are stored.
+// The size limit applies to a record's key and value as they are stored, to the byte.
 func TestValidate_ExactSizeLimit(t *testing.T) {
 	t.Parallel()
-	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
+	s := validatingStore()
 	validate := func(owner string) error {
 		_, err := s.wanted(orders, owner, []string{"0"}, &ClaimOptions{})
 		return err
 	}
-	key, value := s.session.Keys.Key(orders, record.KindOwnership, "0"), record.EncodeOwnership(tenure.Ownership{}, "")
-	empty := len(key) + len(value)
-	require.NoError(t, validate(strings.Repeat("o", record.MaxBytes-empty)))
-	require.Error(t, validate(strings.Repeat("o", record.MaxBytes-empty+1)))
-	require.Error(t, validate(strings.Repeat("\x01", (record.MaxBytes-empty)/6+1)))
+
+	// The owner ID may fill what the key and the rest of the value leave.
+	key := s.session.Keys.Key(orders, record.KindOwnership, "0")
+	room := record.MaxBytes - len(key) - len(record.EncodeOwnership(tenure.Ownership{}, ""))
+	require.NoError(t, validate(strings.Repeat("o", room)))
+	require.Error(t, validate(strings.Repeat("o", room+1)))
+
+	// JSON needs six bytes for this control character.
+	require.Error(t, validate(strings.Repeat("\x01", room/6+1)))
+}
+
+// Every checkpoint is validated, so this is part of the cost of each.
+func BenchmarkValidateCheckpoint(b *testing.B) {
+	s := validatingStore()
+	c := tenure.Checkpoint{
+		Group: orders, PartitionID: "17", Position: tenure.At(123456).WithOffset("8589934592"),
+		OwnerID: "2f1c3a90-6a1f-4c57-9a3c-0d8f5f2c7b11",
+	}
+
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := s.validateCheckpoint(c); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+// validatingStore returns a store that can only validate arguments. It has no client.
+func validatingStore() *Store {
+	return &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
 }
 
 // requireFields checks that err names exactly these arguments, in this order, each as an ArgumentError.
@@ -131,9 +170,11 @@ func requireFields(tb testing.TB, want []string, err error) {
 		require.NoError(tb, err)
 		return
 	}
+
 	require.ErrorIs(tb, err, tenure.ErrInvalidArgument)
 	joined, ok := err.(interface{ Unwrap() []error })
 	require.True(tb, ok)
+
 	fields := make([]string, 0, len(want))
 	for _, each := range joined.Unwrap() {
 		var argument *tenure.ArgumentError
@@ -142,18 +183,4 @@ func requireFields(tb testing.TB, want []string, err error) {
 		fields = append(fields, argument.Field)
 	}
 	require.Equal(tb, want, fields)
-}
-
-func BenchmarkValidateCheckpoint(b *testing.B) {
-	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
-	c := tenure.Checkpoint{
-		Group: orders, PartitionID: "17", Position: tenure.At(123456).WithOffset("8589934592"),
-		OwnerID: "2f1c3a90-6a1f-4c57-9a3c-0d8f5f2c7b11",
-	}
-	b.ReportAllocs()
-	for b.Loop() {
-		if err := s.validateCheckpoint(c); err != nil {
-			b.Fatal(err)
-		}
-	}
 }
