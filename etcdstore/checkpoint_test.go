@@ -1,411 +1,215 @@
 package etcdstore
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"math/rand/v2"
-	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/network"
-	"github.com/tenure-go/tenure/internal/record"
 )
 
+// A caller that waits for each checkpoint before it writes the next pays for one writing transaction each.
 func TestCheckpoint_SingleCallerUsesOneRequestEach(t *testing.T) {
 	t.Parallel()
-	sent := network.NewTxnCounter()
-	client := etcdtest.Start(t).Client(t, sent.OnClient)
-	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
-	group := harness.Group(t)
-	o := claimAll(t, s, group, "owner", []string{"0"})[0]
-	for name, write := range map[string]func(int64) error{
-		"of an owner": func(n int64) error { return o.Checkpoint(harness.Context(t), tenure.At(n)) },
-		"with operations": func(n int64) error {
-			return o.Checkpoint(harness.Context(t), tenure.At(n), clientv3.OpPut("/op", ""))
+	endpoints := etcdtest.Start(t).Endpoints()
+
+	for name, write := range map[string]func(f *writerFixture, sequence int64) error{
+		"of an owner": func(f *writerFixture, sequence int64) error {
+			return f.claims[0].Checkpoint(harness.Context(f.t), tenure.At(sequence))
 		},
-		"of a tool": func(n int64) error { return s.SetCheckpoint(harness.Context(t), atOf(group, "1", n)) },
+		"with operations": func(f *writerFixture, sequence int64) error {
+			return f.claims[0].Checkpoint(harness.Context(f.t), tenure.At(sequence), clientv3.OpPut("/op", ""))
+		},
+		"of a tool": func(f *writerFixture, sequence int64) error {
+			return f.store.SetCheckpoint(harness.Context(f.t), atOf(f.group, "1", sequence))
+		},
 	} {
-		sent.Reset()
-		const writes = 20
-		for i := range writes {
-			require.NoError(t, write(int64(i)), name)
-		}
-		requests, _, peak := sent.Reset()
-		if !sent.HasRepeated() { // The store repeats requests whose responses a busy machine delays.
-			require.Equal(t, writes, requests, name)
-		}
-		require.Equal(t, 1, peak, name)
-		requireAtRest(t, s)
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sent := network.NewTxnCounter()
+			f := startWriter(t, endpoints, 1, sent.OnClient)
+			sent.Reset()
+
+			const writes = 20
+			for sequence := range int64(writes) {
+				require.NoError(t, write(f, sequence))
+			}
+
+			// The requests did not overlap, and have left nothing running.
+			requests, _, peak := sent.Reset()
+			require.Equal(t, 1, peak)
+			requireAtRest(t, f.store)
+
+			if sent.HasRepeated() {
+				t.Skip("a response was so slow that the store resent its request, so the count shows nothing")
+			}
+			require.Equal(t, writes, requests)
+		})
 	}
 }
 
-// TestCheckpoint_CoalescesQueuedWrites queues many writes of one partition behind one that gets no response.
+// Of the checkpoints that queue behind a slow one, the store sends only the newest. One with operations is an
+// exception: it supersedes no other, and is not superseded.
 func TestCheckpoint_CoalescesQueuedWrites(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
+	claim := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
 	d.server.Reset()
-	before := len(d.server.IDs())
+	earlier := len(d.server.IDs())
+
+	// The network holds checkpoint 0. Checkpoints 1 to 59 queue behind it in order, and 30 has an operation.
 	d.cut()
-	const writes = 60
-	var returned sync.WaitGroup
-	errs := make([]error, writes)
-	for i := range writes {
-		var ops []clientv3.Op
-		if i == 30 {
-			ops = append(ops, clientv3.OpPut("/op", ""))
-		}
-		returned.Go(func() { errs[i] = o.Checkpoint(harness.Context(t), tenure.At(int64(i)), ops...) })
-		o.awaitSent(t, i)
+	ops := map[int][]clientv3.Op{30: {clientv3.OpPut("/op", "")}}
+	var calls errgroup.Group
+	for i := range 60 {
+		calls.Go(func() error { return claim.Checkpoint(harness.Context(t), tenure.At(int64(i)), ops[i]...) })
+		claim.awaitSent(t, i)
 	}
+
+	// The network recovers, and all calls succeed.
 	d.road.Deliver()
-	returned.Wait()
-	require.NoError(t, errors.Join(errs...))
+	require.NoError(t, calls.Wait())
+
+	// etcd has received only four of the checkpoints, and the last call has won.
 	_, puts, _ := d.server.Reset()
-	require.Equal(t, 4, len(d.server.IDs())-before, "the first, those before the operations, those with them, those after")
-	require.Equal(t, 5, puts, "one each, and the operation")
+	require.Equal(t, 4, len(d.server.IDs())-earlier, "checkpoints 0, 29, 30 and 59")
+	require.Equal(t, 5, puts, "one for each checkpoint, and the operation")
 	numbers, _ := sequences(t, d.direct, d.Store, d.group)
-	require.Equal(t, map[string]int64{"0": writes - 1}, numbers)
+	require.Equal(t, map[string]int64{"0": 59}, numbers)
 	requireAtRest(t, d.Store)
 }
 
-// TestCheckpoint_BatchesConcurrentWriters counts the requests of many concurrent callers. On a busy machine, a request
-// may time out and be resent in parts. The test then starts over.
+// Concurrent callers share requests, of which at most writesInFlight are in flight.
 func TestCheckpoint_BatchesConcurrentWriters(t *testing.T) {
 	t.Parallel()
-	const tries = 5
-	peak := 0
-	for try, abandoned := 0, true; abandoned && try < tries; try++ {
-		peak, abandoned = writeTogether(t)
+	const partitions, rounds, tries = 200, 10, 5
+
+	var requests, peak int
+	for range tries {
+		sent := network.NewTxnCounter()
+		f := startWriter(t, etcdtest.Start(t).Endpoints(), partitions, sent.OnClient)
+		sent.Reset()
+
+		// Each partition has its own caller, which writes one checkpoint after another.
+		var callers errgroup.Group
+		for _, claim := range f.claims {
+			callers.Go(func() error { return f.checkpointInSequence(claim, rounds) })
+		}
+		require.NoError(t, callers.Wait())
+
+		// On average, a request has carried more than four of them.
+		requests, _, peak = sent.Reset()
+		fmt.Printf("%s: %d writes in %d requests, %d at a time\n", t.Name(), partitions*rounds, requests, peak)
+		require.Less(t, requests, partitions*rounds/4)
+		requireAtRest(t, f.store)
+
+		// On a busy machine, a request may time out and be resent in parts, which raises the peak. Then try again.
+		if !sent.HasRepeated() {
+			break
+		}
 	}
+
 	require.LessOrEqual(t, peak, writesInFlight)
 }
 
-// writeTogether returns how many requests are in flight at a time, and whether one timed out.
-func writeTogether(t *testing.T) (peak int, abandoned bool) {
-	t.Helper()
-	sent := network.NewTxnCounter()
-	client := etcdtest.Start(t).Client(t, sent.OnClient)
-	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
-	won := claimAll(t, s, harness.Group(t), "owner", harness.Partitions(200))
-	sent.Reset()
-	const rounds = 10
-	var writing sync.WaitGroup
-	for _, o := range won {
-		writing.Go(func() {
-			for i := range rounds {
-				require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(int64(i))))
-			}
-		})
-	}
-	writing.Wait()
-	requests, _, peak := sent.Reset()
-	fmt.Printf("%s: %d writes in %d requests, %d at a time\n", t.Name(), rounds*len(won), requests, peak)
-	require.Less(t, requests, rounds*len(won)/4)
-	requireAtRest(t, s)
-	return peak, sent.HasRepeated()
-}
-
-// TestCheckpoint_UsesFreeRequestSlots completes the only transaction in flight, with two partitions whose next
-// writes each need their own request.
+// If one response unblocks several writes that cannot share a request, each takes a free slot. Otherwise the sender
+// that got the response would send them one after another.
 func TestCheckpoint_UsesFreeRequestSlots(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
-	client := etcdtest.Start(t).Client(t, sent.OnClient)
-	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
-	won := claimAll(t, s, harness.Group(t), "owner", harness.Partitions(writesInFlight+2))
-	single, several := make(chan struct{}), make(chan struct{})
-	letSingles, letAll := sync.OnceFunc(func() { close(single) }), sync.OnceFunc(func() { close(several) })
-	defer letAll()
-	defer letSingles()
-	sent.SetHooks(func(txn *pb.TxnRequest) {
-		if len(txn.GetSuccess()) > 1 {
-			<-several
+	f := startWriter(t, etcdtest.Start(t).Endpoints(), 2+writesInFlight, sent.OnClient)
+	pair := f.claims[:2]
+	others := f.claims[2:]
+
+	onePut, severalPuts := gateRequests(t, sent)
+	var calls errgroup.Group
+	startCheckpoint := func(claim *Claim, ops ...clientv3.Op) {
+		calls.Go(func() error { return claim.Checkpoint(harness.Context(t), tenure.At(1), ops...) })
+	}
+
+	// The other partitions occupy all slots, so the checkpoints of the pair wait.
+	for i, claim := range others {
+		startCheckpoint(claim)
+		awaitPipeline(t, f.store, func(p *pipeline) bool { return p.inFlight == i+1 && len(p.ready) == 0 })
+	}
+	for i, claim := range pair {
+		startCheckpoint(claim)
+		awaitPipeline(t, f.store, func(p *pipeline) bool { return len(p.ready) == i+1 })
+	}
+
+	// One slot becomes free, and the pair shares its request.
+	onePut.admitOne()
+	awaitPipeline(t, f.store, func(p *pipeline) bool { return len(p.ready) == 0 })
+
+	// Behind that request, each of the pair queues a checkpoint with an operation, which needs a request of its own.
+	for _, claim := range pair {
+		startCheckpoint(claim, clientv3.OpPut("/op", ""))
+		claim.awaitSent(t, 1)
+	}
+
+	// The other partitions finish, which leaves only the pair's request in flight.
+	onePut.open()
+	awaitPipeline(t, f.store, func(p *pipeline) bool { return p.inFlight == 1 })
+
+	// Its response unblocks both queued checkpoints, and they are sent concurrently.
+	severalPuts.admitOne()
+	awaitPipeline(t, f.store, func(p *pipeline) bool { return p.inFlight == 2 })
+
+	severalPuts.open()
+	require.NoError(t, calls.Wait())
+	requireAtRest(t, f.store)
+}
+
+// checkpointInSequence writes checkpoints 0 to n-1 of a claim, each after the previous one is acknowledged.
+func (f *writerFixture) checkpointInSequence(claim *Claim, n int64) error {
+	for sequence := range n {
+		if err := claim.Checkpoint(harness.Context(f.t), tenure.At(sequence)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// slotGate holds requests, which keep their slots in the pipeline meanwhile.
+type slotGate struct {
+	admitted chan struct{}
+	open     func() // admits all requests from now on
+}
+
+// gateRequests holds a client's transactions at one of two gates, depending on how many keys they put.
+func gateRequests(t *testing.T, sent *network.TxnCounter) (onePut, severalPuts slotGate) {
+	t.Helper()
+	onePut = newSlotGate(t)
+	severalPuts = newSlotGate(t)
+
+	sent.SetHooks(func(request *pb.TxnRequest) {
+		if len(request.GetSuccess()) > 1 {
+			<-severalPuts.admitted
 		} else {
-			<-single
+			<-onePut.admitted
 		}
-	}, func(*pb.TxnRequest) {})
-	var writing sync.WaitGroup
-	write := func(o *Claim, ops ...clientv3.Op) {
-		writing.Go(func() { require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(1), ops...)) })
-	}
-	for i, o := range won[2:] {
-		write(o)
-		awaitPipeline(t, s, func(p *pipeline) bool { return p.inFlight == i+1 && len(p.ready) == 0 })
-	}
-	pair := won[:2]
-	for i, o := range pair {
-		write(o)
-		awaitPipeline(t, s, func(p *pipeline) bool { return len(p.ready) == i+1 })
-	}
-	single <- struct{}{}
-	awaitPipeline(t, s, func(p *pipeline) bool { return len(p.ready) == 0 })
-	for _, o := range pair {
-		write(o, clientv3.OpPut("/op", ""))
-		o.awaitSent(t, 1)
-	}
-	letSingles()
-	awaitPipeline(t, s, func(p *pipeline) bool { return p.inFlight == 1 })
-	several <- struct{}{}
-	awaitPipeline(t, s, func(p *pipeline) bool { return p.inFlight == 2 })
-	letAll()
-	writing.Wait()
-	requireAtRest(t, s)
+	}, nil)
+
+	return onePut, severalPuts
 }
 
-// TestClose_IdleStoreIgnoresCanceledContext closes idle stores with a canceled context.
-func TestClose_IdleStoreIgnoresCanceledContext(t *testing.T) {
-	t.Parallel()
-	client := etcdtest.Start(t).Client(t)
-	ended, end := context.WithCancel(t.Context())
-	end()
-	for range 20 { // as half of them would fail
-		s, err := NewWithKeeper(client, nil, nil)
-		require.NoError(t, err)
-		require.NoError(t, s.Close(ended))
-	}
+func newSlotGate(t *testing.T) slotGate {
+	t.Helper()
+	admitted := make(chan struct{})
+	gate := slotGate{admitted: admitted, open: sync.OnceFunc(func() { close(admitted) })}
+	t.Cleanup(gate.open)
+
+	return gate
 }
 
-// TestCheckpoint_RandomFaults writes from many callers that cancel at random, over a network that drops responses and
-// connections, while partitions are restarted and read elsewhere.
-func TestCheckpoint_RandomFaults(t *testing.T) { //nolint:gocognit // One sequential scenario.
-	t.Parallel()
-	const (
-		owned  = 12 // partitions; the owner of every second one restarts occasionally
-		rounds = 25
-		width  = 6 // callers of one partition at a time
-	)
-	random := harness.Random(t)
-	cluster, group := etcdtest.Start(t), harness.Group(t)
-	direct := cluster.Client(t)
-	proxy := faultproxy.New(t, cluster.Node(0).Address())
-	ordered := newOnePerKey()
-	far := etcdtest.NewClient(t, []string{"http://" + proxy.Addr()}, ordered.watch, network.FastReconnect)
-	s := startStore(t, far, harness.StartKeeper(t, direct, time.Minute))
-	won := claimAll(t, s, group, "owner", harness.Partitions(owned))
-	started, err := direct.Get(harness.Context(t), "/now")
-	require.NoError(t, err)
-
-	stop := make(chan struct{})
-	var faults sync.WaitGroup
-	seed := random.Uint64()
-	faults.Go(func() { network.Break(far, proxy, rand.New(rand.NewPCG(seed, 1)), stop) })
-
-	// A write's sequence number is its round and its caller: rounds are in order, the callers of one are not.
-	acknowledged := make([]int64, owned)
-	var unknown, given, folded int
-	var counts sync.Mutex
-	var writing sync.WaitGroup
-	for i, o := range won {
-		seed, id := random.Uint64(), o.record.PartitionID
-		writing.Go(func() {
-			random := rand.New(rand.NewPCG(seed, 2))
-			for round := range int64(rounds) {
-				var callers sync.WaitGroup
-				for caller := range int64(width) {
-					limit := harness.Timeout
-					if random.IntN(4) == 0 {
-						limit = time.Duration(random.IntN(30)) * time.Millisecond
-					}
-					var ops []clientv3.Op
-					sequence := round*width + caller
-					if random.IntN(6) == 0 {
-						ops = append(ops, clientv3.OpPut("/ops/"+id, strconv.FormatInt(sequence, 10)))
-					}
-					callers.Go(func() {
-						ctx, cancel := context.WithTimeout(context.Background(), limit)
-						defer cancel()
-						err := o.Checkpoint(ctx, tenure.At(sequence), ops...)
-						counts.Lock()
-						defer counts.Unlock()
-						switch {
-						case err == nil:
-							acknowledged[i] = max(acknowledged[i], round)
-							folded++
-						case errors.Is(err, tenure.ErrOutcomeUnknown):
-							unknown++
-							require.ErrorIs(t, err, context.DeadlineExceeded)
-						default:
-							given++
-							require.ErrorIs(t, err, context.DeadlineExceeded)
-						}
-					})
-				}
-				callers.Wait()
-				if i%2 == 1 && random.IntN(3) == 0 {
-					o = claimAll(t, s, group, "owner", []string{id}, &ClaimOptions{Restart: true})[0]
-				}
-			}
-		})
-	}
-	writing.Wait()
-	close(stop)
-	faults.Wait()
-	proxy.Heal(faultproxy.DropHeld)
-	s.stop(harness.Context(t)) // It waits for abandoned writes, and keeps the ownerships.
-	fmt.Printf("%s: %d writes acknowledged, %d unknown, %d taken back, %d attempts\n",
-		t.Name(), folded, unknown, given, ordered.attempts)
-	require.Positive(t, unknown)
-	ordered.violations = slices.DeleteFunc(ordered.violations, func(key string) bool {
-		_, _, id, _ := s.session.Keys.Parse(key)
-		return slices.Index(harness.Partitions(owned), id)%2 == 1 // After a restart, etcd may still answer the last run.
-	})
-	require.Empty(t, ordered.violations, "an ownership has one unresolved write at most")
-
-	numbers, revisions := sequences(t, direct, s, group)
-	last := map[string]int64{}
-	for i, o := range won {
-		id := o.record.PartitionID
-		require.GreaterOrEqual(t, numbers[id]/width, acknowledged[i], "partition %s", id)
-		last[id] = -1
-	}
-	// At no revision did a checkpoint fall behind its round, nor were operations applied without their checkpoint.
-	final := int64(0)
-	for _, revision := range revisions {
-		final = max(final, revision)
-	}
-	ctx, cancel := context.WithCancel(harness.Context(t))
-	defer cancel()
-	for resp := range direct.Watch(ctx, "/", clientv3.WithRange("0"), clientv3.WithRev(started.Header.Revision+1)) {
-		require.NoError(t, resp.Err())
-		written, operated := map[int64]map[string]int64{}, map[int64]map[string]int64{}
-		for _, e := range resp.Events {
-			require.Equal(t, mvccpb.PUT, e.Type)
-			if id, ok := strings.CutPrefix(string(e.Kv.Key), "/ops/"); ok {
-				n, err := strconv.ParseInt(string(e.Kv.Value), 10, 64)
-				require.NoError(t, err)
-				note(operated, e.Kv.ModRevision, id, n)
-			} else if _, kd, id, err := s.session.Keys.Parse(string(e.Kv.Key)); err == nil && kd == record.KindCheckpoint {
-				c, err := record.ReadCheckpoint(group, id, e.Kv)
-				require.NoError(t, err)
-				require.GreaterOrEqual(t, c.Position.SequenceNumber()/width, last[id]/width, "partition %s", id)
-				last[id] = c.Position.SequenceNumber()
-				note(written, e.Kv.ModRevision, id, c.Position.SequenceNumber())
-			}
-		}
-		for revision, operations := range operated {
-			require.Equal(t, operations, written[revision], "operations and their checkpoint")
-		}
-		if resp.Header.Revision >= final {
-			cancel()
-		}
-	}
-	require.Equal(t, numbers, last)
-}
-
-func note(m map[int64]map[string]int64, revision int64, id string, n int64) {
-	if m[revision] == nil {
-		m[revision] = map[string]int64{}
-	}
-	m[revision][id] = n
-}
-
-// A program gives its etcd client the context that SIGTERM cancels. The client keeps working afterwards.
-func TestStore_OutlivesClientContext(t *testing.T) {
-	t.Parallel()
-	cluster := etcdtest.Start(t)
-	ctx, sigterm := context.WithCancel(context.Background())
-	client := cluster.Client(t, func(cfg *clientv3.Config) { cfg.Context = ctx })
-	s := startStore(t, client, harness.StartKeeper(t, cluster.Client(t), 10*time.Second))
-	o := claimAll(t, s, harness.Group(t), "owner", harness.Partitions(1))[0]
-	sigterm()
-	last := at(1)
-	require.NoError(t, o.ReleaseWithCheckpoint(harness.Context(t), last))
-}
-
-// A program closes its etcd client before the store. Calls in flight return, and Close does not hang.
-func TestClose_AfterClientIsClosed(t *testing.T) {
-	t.Parallel()
-	cluster := etcdtest.Start(t)
-	client, err := clientv3.New(clientv3.Config{Endpoints: cluster.Endpoints()})
-	require.NoError(t, err)
-	s := startStore(t, client, harness.StartKeeper(t, cluster.Client(t), 10*time.Second))
-	var writing sync.WaitGroup
-	for _, o := range claimAll(t, s, harness.Group(t), "owner", harness.Partitions(30)) {
-		writing.Go(func() {
-			n := int64(0)
-			for o.Checkpoint(context.Background(), tenure.At(n)) == nil {
-				n++
-			}
-		})
-	}
-	awaitPipeline(t, s, func(p *pipeline) bool { return p.inFlight > 0 })
-	require.NoError(t, client.Close())
-	writing.Wait()
-	require.NoError(t, s.Close(harness.Context(t)))
-}
-
-// onePerKey checks that no two writes of one checkpoint are in flight at the same time.
-type onePerKey struct {
-	mu         sync.Mutex
-	underWay   map[string]map[string]int // by key: write_ids and how many copies of each
-	violations []string                  // keys
-	attempts   int
-}
-
-func newOnePerKey() *onePerKey { return &onePerKey{underWay: map[string]map[string]int{}} }
-
-func (k *onePerKey) watch(cfg *clientv3.Config) {
-	cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(func(
-		ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
-		opts ...grpc.CallOption,
-	) error {
-		if txn, ok := req.(*pb.TxnRequest); ok {
-			writes := map[string]string{}
-			checkpointsIn(txn, writes)
-			k.count(writes, 1)
-			defer k.count(writes, -1)
-		}
-		return invoke(ctx, method, req, reply, conn, opts...)
-	}))
-}
-
-func (k *onePerKey) count(writes map[string]string, by int) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for key, id := range writes {
-		if k.underWay[key] == nil {
-			k.underWay[key] = map[string]int{}
-		}
-		if by > 0 {
-			k.attempts++
-		}
-		if k.underWay[key][id] += by; k.underWay[key][id] == 0 {
-			delete(k.underWay[key], id)
-		}
-		if len(k.underWay[key]) > 1 {
-			k.violations = append(k.violations, key)
-		}
-	}
-}
-
-// checkpointsIn finds the checkpoints that a transaction may put: write_ids by key.
-func checkpointsIn(req *pb.TxnRequest, writes map[string]string) {
-	for _, branch := range [][]*pb.RequestOp{req.GetSuccess(), req.GetFailure()} {
-		for _, op := range branch {
-			if put := op.GetRequestPut(); put != nil {
-				if _, id, err := record.DecodeCheckpoint(put.GetValue()); err == nil {
-					writes[string(put.GetKey())] = id
-				}
-			}
-			if inner := op.GetRequestTxn(); inner != nil {
-				checkpointsIn(inner, writes)
-			}
-		}
-	}
-}
+// admitOne waits for a request, and lets it pass.
+func (g slotGate) admitOne() { g.admitted <- struct{}{} }

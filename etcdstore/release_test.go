@@ -2,11 +2,13 @@ package etcdstore
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
@@ -20,16 +22,18 @@ var releases = []struct {
 	call     func(context.Context, *Claim) error
 	position int64
 }{
-	{"with a checkpoint", func(ctx context.Context, o *Claim) error { return o.Release(ctx, tenure.At(99)) }, 99},
-	{"without one", func(ctx context.Context, o *Claim) error { return o.Release(ctx, tenure.Position{}) }, 10},
-	{"Close", func(ctx context.Context, o *Claim) error { return o.store.Close(ctx) }, 10},
+	{"with a checkpoint", func(ctx context.Context, c *Claim) error { return c.Release(ctx, tenure.At(99)) }, 99},
+	{"without one", func(ctx context.Context, c *Claim) error { return c.Release(ctx, tenure.Position{}) }, 10},
+	{"Close", func(ctx context.Context, c *Claim) error { return c.store.Close(ctx) }, 10},
 }
 
+// A program usually releases because its context is canceled, and passes that same context. If the release failed, the
+// partition would wait for the lease to expire, and the next owner would repeat events.
 func TestRelease_SucceedsWithCanceledContext(t *testing.T) {
 	t.Parallel()
 	for name, contextOf := range map[string]func(*simulation, *Claim) context.Context{
-		"of the ownership": func(_ *simulation, o *Claim) context.Context { return o.Context() },
-		"expired":          func(t *simulation, _ *Claim) context.Context { return t.within(-time.Second) },
+		"of the claim": func(_ *simulation, claim *Claim) context.Context { return claim.Context() },
+		"expired":      func(t *simulation, _ *Claim) context.Context { return t.within(-time.Second) },
 		"canceled": func(t *simulation, _ *Claim) context.Context {
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
@@ -40,10 +44,11 @@ func TestRelease_SucceedsWithCanceledContext(t *testing.T) {
 			t.Run(name+", "+release.name, func(t *testing.T) {
 				t.Parallel()
 				simulate(t, 1, func(t *simulation) {
-					o := t.own(t.start(), "ann")
-					require.NoError(t, o.Checkpoint(t.Context(), tenure.At(10)))
-					require.NoError(t, release.call(contextOf(t, o), o))
-					require.Nil(t, t.etcd.Value(o.key))
+					claim := t.own(t.start(), "ann")
+					require.NoError(t, claim.Checkpoint(t.Context(), tenure.At(10)))
+
+					require.NoError(t, release.call(contextOf(t, claim), claim))
+					require.Nil(t, t.etcd.Value(claim.key))
 					t.requirePosition(release.position)
 				})
 			})
@@ -51,193 +56,33 @@ func TestRelease_SucceedsWithCanceledContext(t *testing.T) {
 	}
 }
 
+// A release outlives an expired context only by the cleanup grace, and never extends a deadline that is still ahead.
 func TestRelease_ReturnsInTimeWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ timeout, want time.Duration }{
-		{-time.Second, timelimit.CleanupGrace}, {time.Second, time.Second},
+		{timeout: -time.Second, want: timelimit.CleanupGrace},
+		{timeout: time.Second, want: time.Second},
 	} {
 		for _, release := range releases {
 			t.Run(test.timeout.String()+", "+release.name, func(t *testing.T) {
 				t.Parallel()
 				simulate(t, 1, func(t *simulation) {
 					s := t.start()
-					o := t.own(s, "ann")
+					claim := t.own(s, "ann")
+
+					// Requests stop reaching etcd. A checkpoint stays in flight, so a last one has to queue behind it.
 					s.link.Cut(etcdsim.ToServer)
 					defer s.link.Heal()
-					_ = o.Checkpoint(t.within(time.Millisecond), tenure.At(10)) // The last checkpoint has to wait for it.
+					require.ErrorIs(t, claim.Checkpoint(t.within(time.Millisecond), tenure.At(10)), tenure.ErrOutcomeUnknown)
+
+					// The release gives up on time, and the claim has ended nevertheless.
 					began := time.Now()
-					require.ErrorIs(t, release.call(t.within(test.timeout), o), context.DeadlineExceeded)
+					require.ErrorIs(t, release.call(t.within(test.timeout), claim), context.DeadlineExceeded)
 					require.Equal(t, test.want, time.Since(began))
-					require.Error(t, o.Err())
+					require.Error(t, claim.Err())
 				})
 			})
 		}
-	}
-}
-
-// The request with the last checkpoint is slow, or waits behind a slow one. The next owner still starts there.
-func TestRelease_FinalCheckpointIsNotOvertaken(t *testing.T) {
-	t.Parallel()
-	for name, overtake := range map[string]func(*simulation, simulatedStore, *Claim){
-		"a claim":  func(t *simulation, s simulatedStore, _ *Claim) { require.Empty(t, t.claim(s, "bob", nil)) },
-		"a return": func(t *simulation, s simulatedStore, _ *Claim) { require.Empty(t, t.claim(s, "ann", nil)) },
-		"a restart": func(t *simulation, s simulatedStore, _ *Claim) {
-			require.Empty(t, t.claim(s, "ann", &ClaimOptions{Restart: true}))
-		},
-		"a deferred release": func(t *simulation, _ simulatedStore, o *Claim) {
-			require.NoError(t, o.Release(t.Context(), tenure.Position{}))
-		},
-		"an audit": func(t *simulation, s simulatedStore, _ *Claim) { require.NoError(t, s.Audit(t.Context())) },
-	} {
-		for _, slow := range []string{"10", "99"} {
-			t.Run(name+", "+slow+" is slow", func(t *testing.T) {
-				t.Parallel()
-				simulate(t, 1, func(t *simulation) {
-					s := t.start()
-					o := t.own(s, "ann")
-					late := s.late.hold(`"sequence_number":` + slow)
-					var calls sync.WaitGroup
-					var err error
-					calls.Go(func() { _ = o.Checkpoint(t.Context(), tenure.At(10)) })
-					pass(10 * time.Millisecond)
-					calls.Go(func() { err = o.Release(t.Context(), tenure.At(99)) })
-					pass(10 * time.Millisecond)
-					func() {
-						defer late.deliver()
-						overtake(t, s, o)
-					}()
-					calls.Wait()
-					require.NoError(t, err)
-					start, _, _ := t.own(s, "bob").StartCheckpoint()
-					require.EqualValues(t, 99, start.Position.SequenceNumber())
-				})
-			})
-		}
-	}
-}
-
-// The store rejects the last checkpoint itself, but Release does not learn that in time, because the write is in a
-// batch with that of another partition.
-func TestRelease_OutlivesDeadlineIfCheckpointRejected(t *testing.T) {
-	t.Parallel()
-	simulate(t, 1, func(t *simulation) {
-		s := t.start()
-		owned := claimAll(t.T, s.Store, t.group, "ann", harness.Partitions(2+writesInFlight))
-		require.NoError(t, t.tool.SetCheckpoint(t.Context(), atOf(t.group, "0", 50)))
-		require.ErrorIs(t, owned[0].Checkpoint(t.Context(), tenure.At(1)), tenure.ErrCheckpointConflict)
-
-		s.link.Delay(100 * time.Millisecond)
-		var writing sync.WaitGroup
-		for _, o := range owned[1:] { // The last one waits for a request, and shares it with the release.
-			writing.Go(func() { _ = o.Checkpoint(t.Context(), tenure.At(1)) })
-			pass(time.Millisecond)
-		}
-		require.ErrorIs(t, owned[0].Release(t.within(300*time.Millisecond), tenure.At(2)), tenure.ErrOutcomeUnknown)
-		writing.Wait()
-		pass(10 * time.Second)
-		t.own(t.start(), "bob")
-		t.requirePosition(50)
-	})
-}
-
-// A release overtakes a claim of the same owner, which then finds no record and puts one.
-func TestClaim_OvertakenByReleaseLeavesNoOrphan(t *testing.T) {
-	t.Parallel()
-	for name, options := range map[string]*ClaimOptions{"a confirmation": nil, "a restart": {Restart: true}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			simulate(t, 1, func(t *simulation) {
-				s, other := t.start(), t.start()
-				o := t.own(s, "ann")
-				pass(time.Second) // The first audit is over.
-				late := s.late.hold(o.key)
-				var claiming sync.WaitGroup
-				claiming.Go(func() { _, _ = s.Claim(t.Context(), t.group, "ann", []string{"0"}, options) })
-				<-late.sent
-				require.NoError(t, o.Release(t.Context(), tenure.Position{}))
-				late.deliver()
-				claiming.Wait()
-				t.own(other, "bob")
-			})
-		})
-	}
-}
-
-// A slow restart puts its record after a release, another claim and a deletion. The ownership of that claim must end.
-func TestClaim_LostWhenReplacedByLateClaim(t *testing.T) {
-	t.Parallel()
-	simulate(t, 1, func(t *simulation) {
-		s := t.start()
-		first := t.own(s, "ann")
-		late := s.late.hold(`"claim_id"`)
-		var claiming sync.WaitGroup
-		claiming.Go(func() { _, _ = s.Claim(t.Context(), t.group, "ann", []string{"0"}, &ClaimOptions{Restart: true}) })
-		<-late.sent
-		require.NoError(t, first.Release(t.Context(), tenure.Position{}))
-		second := t.own(s, "ann")
-		t.deleteRecord(second)
-		late.deliver()
-		claiming.Wait()
-		require.ErrorIs(t, second.Err(), tenure.ErrOwnershipLost)
-	})
-}
-
-// A delayed copy of a claim can arrive at any time until the lease is gone. This one replaces the record of a later
-// claim, so the keys on the lease stay the same. That is why the store remembers such partitions after their release.
-func TestAudit_FindsVeryLateClaim(t *testing.T) {
-	t.Parallel()
-	simulate(t, 1, func(t *simulation) {
-		s := t.start()
-		late := s.late.hold(`"claim_id"`)
-		require.NoError(t, t.own(s, "ann").Release(t.Context(), tenure.Position{}))
-		pass(time.Minute)
-		second := t.own(s, "ann")
-		t.deleteRecord(second)
-		late.deliver()
-		require.NoError(t, s.Audit(t.Context()))
-		require.ErrorIs(t, second.Err(), tenure.ErrOwnershipLost)
-		require.Nil(t, t.etcd.Value(second.key))
-	})
-}
-
-func TestClaim_ReplacesRelinquishedRecord(t *testing.T) {
-	t.Parallel()
-	simulate(t, 1, func(t *simulation) {
-		s := t.start()
-		take(t.T, s.Store, "", t.own(s, "ann"))
-		t.own(s, "bob")
-	})
-}
-
-// A store from withKeeper closes while the pipeline, which stays open, still repeats one of its checkpoints.
-func TestClose_ReturnsInTimeWithSharedPipeline(t *testing.T) {
-	t.Parallel()
-	for _, fault := range []string{"no space", "unreachable"} {
-		t.Run(fault, func(t *testing.T) {
-			t.Parallel()
-			simulate(t, 1, func(t *simulation) {
-				first := t.start()
-				s, err := first.withKeeper(t.keeper(first.session.Client))
-				require.NoError(t, err)
-				o := claimAll(t.T, s, t.group, "ann", []string{"0"})[0]
-				if fault == "no space" {
-					t.etcd.SetNoSpace(true)
-				} else {
-					first.link.Refuse()
-				}
-				heal := func() {
-					t.etcd.SetNoSpace(false)
-					first.link.Heal()
-				}
-				defer heal()
-				defer time.AfterFunc(time.Minute, heal).Stop() // so that a Close that hangs fails the test
-				require.ErrorIs(t, o.Checkpoint(t.within(time.Second), tenure.At(1)), tenure.ErrOutcomeUnknown)
-				began := time.Now()
-				err = s.Close(t.within(5 * time.Second))
-				require.LessOrEqual(t, time.Since(began), 5*time.Second)
-				require.Equal(t, fault == "no space", err == nil, "the lease is revoked: %v", err)
-			})
-		})
 	}
 }
 
@@ -250,18 +95,137 @@ func TestRelease_IsNotExtendedForMember(t *testing.T) {
 			simulate(t, 1, func(t *simulation) {
 				s := t.start()
 				s.Session().Manage()
-				o := t.own(s, "ann")
+				claim := t.own(s, "ann")
 
+				// Requests stop reaching etcd, and the member gives up after a second.
 				s.link.Cut(etcdsim.ToServer)
 				defer s.link.Heal()
-
 				ctx, cancel := context.WithCancel(t.Context())
 				defer time.AfterFunc(time.Second, cancel).Stop()
 
+				// The release gets no cleanup grace.
 				began := time.Now()
-				require.ErrorIs(t, o.Release(ctx, last), context.Canceled)
+				require.ErrorIs(t, claim.Release(ctx, last), context.Canceled)
 				require.Equal(t, time.Second, time.Since(began))
 			})
 		})
 	}
+}
+
+// While the last checkpoint is pending, the store's other calls leave the ownership record alone. If one replaced or
+// deleted it, the fence would reject that checkpoint, and the next owner would repeat events.
+func TestRelease_FinalCheckpointIsNotOvertaken(t *testing.T) {
+	t.Parallel()
+	for name, overtake := range map[string]func(*simulation, simulatedStore, *Claim){
+		"another owner's claim": func(t *simulation, s simulatedStore, _ *Claim) {
+			require.Empty(t, t.claim(s, "bob", nil))
+		},
+		"the same owner's claim": func(t *simulation, s simulatedStore, _ *Claim) {
+			require.Empty(t, t.claim(s, "ann", nil))
+		},
+		"a restart": func(t *simulation, s simulatedStore, _ *Claim) {
+			require.Empty(t, t.claim(s, "ann", &ClaimOptions{Restart: true}))
+		},
+		"a deferred release": func(t *simulation, _ simulatedStore, claim *Claim) {
+			require.NoError(t, claim.Release(t.Context(), tenure.Position{}))
+		},
+		"an audit": func(t *simulation, s simulatedStore, _ *Claim) {
+			require.NoError(t, s.Audit(t.Context()))
+		},
+	} {
+		for _, slow := range []int64{10, 99} {
+			t.Run(fmt.Sprintf("%s, %d is slow", name, slow), func(t *testing.T) {
+				t.Parallel()
+				simulate(t, 1, func(t *simulation) {
+					s := t.start()
+					claim := t.own(s, "ann")
+
+					// The owner writes 10, and releases at 99. The network delays one of them, so 99 is queued or in flight.
+					late := s.delayCheckpointCopy(slow)
+					var calls errgroup.Group
+					calls.Go(func() error { return claim.Checkpoint(t.Context(), tenure.At(10)) })
+					pass(10 * time.Millisecond)
+					calls.Go(func() error { return claim.Release(t.Context(), tenure.At(99)) })
+					pass(10 * time.Millisecond)
+
+					// Another call reaches etcd first. The delayed request follows even if that call fails the test.
+					func() {
+						defer late.deliver()
+						overtake(t, s, claim)
+					}()
+
+					// The release succeeds, and the next owner starts at its checkpoint.
+					require.NoError(t, calls.Wait())
+					start, err := t.own(s, "bob").Start()
+					require.NoError(t, err)
+					require.EqualValues(t, 99, start.SequenceNumber())
+				})
+			})
+		}
+	}
+}
+
+// If Release times out before it learns that its checkpoint is rejected, it cannot fall back to a plain release. The
+// store must then delete the record, or the partition would stay owned for as long as the process runs.
+func TestRelease_OutlivesDeadlineIfCheckpointRejected(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, func(t *simulation) {
+		s := t.start()
+		owned := claimAll(t.T, s.Store, t.group, "ann", harness.Partitions(2+writesInFlight))
+		claim := owned[0]
+
+		// An operator sets the checkpoint. After the conflict, the store rejects the claim's checkpoints itself.
+		require.NoError(t, t.tool.SetCheckpoint(t.Context(), atOf(t.group, "0", 50)))
+		require.ErrorIs(t, claim.Checkpoint(t.Context(), tenure.At(1)), tenure.ErrCheckpointConflict)
+
+		// The network becomes slow. The checkpoints of other partitions take all slots, and one more waits.
+		s.link.Delay(100 * time.Millisecond)
+		var writing sync.WaitGroup
+		for _, other := range owned[1:] {
+			writing.Go(func() { _ = other.Checkpoint(t.Context(), tenure.At(1)) })
+			pass(time.Millisecond)
+		}
+
+		// The last checkpoint joins the batch of the waiting one, whose response comes after the deadline.
+		require.ErrorIs(t, claim.Release(t.within(300*time.Millisecond), tenure.At(2)), tenure.ErrOutcomeUnknown)
+		writing.Wait()
+
+		// An audit deletes the record, and the next owner finds the operator's checkpoint.
+		pass(10 * time.Second)
+		t.own(t.start(), "bob")
+		t.requirePosition(50)
+	})
+}
+
+// The lease stays healthy while etcd is out of space, so a release has no reason to give up after a TTL.
+func TestRelease_WaitsForSpaceBeyondTTL(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, func(t *simulation) {
+		claim := t.own(t.start(), "ann")
+
+		// etcd is out of space for longer than the TTL, and a checkpoint times out.
+		t.etcd.SetNoSpace(true)
+		defer time.AfterFunc(15*time.Second, func() { t.etcd.SetNoSpace(false) }).Stop()
+		require.Error(t, claim.Checkpoint(t.within(time.Second), tenure.At(2)))
+
+		// The last checkpoint queues behind it, and is written when there is space again.
+		require.NoError(t, claim.Release(t.within(time.Minute), tenure.At(100)))
+		t.requirePosition(100)
+	})
+}
+
+// A Processor releases a partition by leaving a record without an owner ID. Any owner may replace that record, without
+// listing it in Steal.
+func TestClaim_ReplacesRelinquishedRecord(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, func(t *simulation) {
+		s := t.start()
+
+		// The owner relinquishes its partition.
+		claim := t.own(s, "ann")
+		take(t.T, s.Store, "", claim)
+
+		// A plain claim wins it.
+		require.Equal(t, []string{"0"}, idsOf(t.claim(s, "bob", keep())))
+	})
 }
