@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // WaitBalanced waits until a group has that many members, they own all its partitions, and their shares differ by at
@@ -19,7 +20,7 @@ import (
 //
 // It fails the test after [Options].Timeout, or as soon as a replica has failed, and shows who owns what. A group
 // with paused or finished partitions never becomes balanced in this sense, and neither does one whose shares are meant
-// to differ, as with weights.
+// to differ, as with weights. For the end of a job, use [Replica.Wait].
 func (e *Etcd) WaitBalanced(group tenure.Group, members int) (shares map[string][]string) {
 	e.tb.Helper()
 
@@ -48,11 +49,30 @@ func (e *Etcd) WaitBalanced(group tenure.Group, members int) (shares map[string]
 			return nil
 		}
 
+		if len(shares) == 0 && len(controls.Partitions) == 0 {
+			return explainMissing(ctx, store)
+		}
+
 		return fmt.Errorf("members and their partitions: %q\nnot owned by a member: %q\npaused: %q\nfinished: %q",
 			shares, others, slices.Sorted(maps.Keys(controls.Paused)), slices.Sorted(maps.Keys(controls.Finished)))
 	})
 
 	return shares
+}
+
+// explainMissing returns the error for a group that no member has joined. The test may have misnamed it.
+func explainMissing(ctx context.Context, store *groups.Store) error {
+	all, err := admin.ListGroups(ctx, store)
+	if err != nil {
+		return err
+	}
+
+	var names []string
+	for _, snapshot := range all {
+		names = append(names, snapshot.Group.String())
+	}
+
+	return fmt.Errorf("no member has joined it; the groups under that prefix are %q", names)
 }
 
 // sharesOf returns the partitions of each member, and those that no member owns.

@@ -12,6 +12,10 @@
 // [github.com/tenure-go/tenure/consumer/consumertest.Stream]. A replica can run anything that takes an etcd client: a
 // consumer with any kind of handler, a balancer, a job, a store or a lock.
 //
+// Replicas log to standard error by default, and a crash causes dozens of warnings. To see those only if the test
+// fails, set the Logger in the program's options to one from go.uber.org/zap/zaptest. The package cannot stop etcd or
+// make it slow.
+//
 // The package links etcd's server, so import it only in tests. It runs in real time, not in that of testing/synctest.
 // Methods that wait fail the test with [testing.TB.Fatalf], so call them from the test's goroutine.
 package tenuretest

@@ -52,8 +52,10 @@ type Etcd struct {
 }
 
 // Start starts an empty etcd, and stops it when the test ends. It listens on a free port of 127.0.0.1, logs nothing,
-// and writes to the test's temporary directory without fsync. Tests that each start their own can run in parallel.
-// options may be nil.
+// and writes to the test's temporary directory without fsync. options may be nil.
+//
+// The etcd and its replicas belong to tb: they fail that test, and end with it. So call Start in each subtest. Tests
+// that each start their own can run in parallel.
 //
 // It fails the test if the prefix is invalid, or if etcd does not start.
 func Start(tb testing.TB, options *Options) *Etcd {

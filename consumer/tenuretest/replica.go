@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -22,7 +23,9 @@ type Replica struct {
 	etcd   *Etcd
 	name   string
 	client *clientv3.Client
-	leases sync.Map // the IDs of all leases that etcd has granted to the client
+
+	hasSent atomic.Bool // the program has sent a request through the client
+	leases  sync.Map    // the IDs of all leases that etcd has granted to the client
 
 	cancel   context.CancelFunc // cancels the function's context
 	returned chan struct{}      // closed when the function has returned
@@ -32,8 +35,8 @@ type Replica struct {
 	disconnect context.CancelFunc
 }
 
-// Go calls run in a new goroutine, with its own client. run must return when ctx is canceled. A replica that is still
-// running when the test ends is stopped as by [Replica.Stop].
+// Go calls run in a new goroutine, with its own client. run must use that client, and return when ctx is canceled. A
+// replica that is still running when the test ends is stopped as by [Replica.Stop].
 //
 // The client makes name the default owner ID, and [Options].LeaseTTL the default TTL. The program's own options take
 // precedence. After Stop or Crash, the name can be used again, as by a process that restarts.
@@ -45,7 +48,7 @@ func (e *Etcd) Go(name string, run func(ctx context.Context, client *clientv3.Cl
 	r := &Replica{etcd: e, name: name, returned: make(chan struct{})}
 	r.connected, r.disconnect = context.WithCancel(context.Background())
 	r.client = e.connect(defaults.Deployment{OwnerID: name, LeaseTTL: e.options.LeaseTTL},
-		grpc.WithContextDialer(r.dial), grpc.WithChainUnaryInterceptor(r.interceptLeases))
+		grpc.WithContextDialer(r.dial), grpc.WithChainUnaryInterceptor(r.intercept))
 
 	// The test's context is canceled before the first cleanup, so all replicas drain concurrently.
 	var ctx context.Context
@@ -86,6 +89,21 @@ func (r *Replica) Stop() {
 	}
 }
 
+// Wait waits until the replica's function has returned by itself, as that of a job does. It fails the test after
+// [Options].Timeout, or as soon as a replica has failed.
+func (r *Replica) Wait() {
+	r.etcd.tb.Helper()
+
+	r.etcd.await(fmt.Sprintf("wait for replica %q", r.name), func(context.Context) error {
+		select {
+		case <-r.returned:
+			return nil
+		default:
+			return errors.New("its function has not returned")
+		}
+	})
+}
+
 // Crash ends the replica without a drain, a last checkpoint or a release. The next owners of its partitions repeat the
 // events since the stored checkpoints. It takes about a lease TTL, and returns once the replica's leases have expired
 // and its function has returned. The other replicas may not have taken over yet, see [Etcd.WaitBalanced].
@@ -95,21 +113,41 @@ func (r *Replica) Stop() {
 // the lease expires. So a handler overlaps with the next owner's only if it ignores its context, as in production.
 // The member logs warnings about its lease in that time, and the function's error is ignored.
 //
-// Deferred functions still run: to test what happens without them, kill a real process, see [Etcd.Endpoint].
+// A fast handler may finish its backlog in that time. To crash at a certain event, let the handler block there until
+// its context is canceled. Deferred functions still run: to test what happens without them, kill a real process, see
+// [Etcd.Endpoint].
 //
-// It fails the test if one of the replica's leases, other than that of a grace, still has keys after [Options].Timeout
-// or when another replica fails. It also fails as [Replica.Stop] does.
+// It fails the test if the replica has already stopped or crashed. It also fails if, after [Options].Timeout or when
+// another replica fails, the replica has not used its client, or one of its leases, other than that of a grace, still
+// has keys. And it fails as [Replica.Stop] does.
 func (r *Replica) Crash() {
 	r.etcd.tb.Helper()
+
+	action := fmt.Sprintf("crash replica %q", r.name)
+	if r.connected.Err() != nil {
+		r.etcd.tb.Fatalf("tenuretest: %s: it has already stopped or crashed", action)
+	}
+
+	// If the program used another client, it would stay connected, and the test would pass with a graceful stop.
+	r.etcd.await(action, r.checkUsesClient)
 
 	// If we revoked the leases, the others would take over while this replica still trusts its own and runs handlers.
 	// If we canceled its context or closed its client first, it would tell those handlers to drain.
 	r.disconnect()
-	r.etcd.await(fmt.Sprintf("crash replica %q", r.name), r.checkExpired)
+	r.etcd.await(action, r.checkExpired)
 
 	// On an open client, the program's own requests would wait for a connection.
 	_ = r.client.Close()
 	r.Stop()
+}
+
+// checkUsesClient returns an error until the replica has sent a request through its client.
+func (r *Replica) checkUsesClient(context.Context) error {
+	if !r.hasSent.Load() {
+		return errors.New("its client has sent no request: want a function that uses the client that Etcd.Go passes")
+	}
+
+	return nil
 }
 
 // checkExpired returns an error while a key is attached to a lease of the replica.
@@ -141,11 +179,13 @@ func (r *Replica) dial(context.Context, string) (net.Conn, error) {
 	return conn, nil
 }
 
-// interceptLeases is a gRPC interceptor that adds each granted lease to r.leases, and shortens the end of a crash.
-func (r *Replica) interceptLeases(
+// intercept is a gRPC interceptor that records the client's use and its leases, and shortens the end of a crash.
+func (r *Replica) intercept(
 	ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
 	options ...grpc.CallOption,
 ) error {
+	r.hasSent.Store(true)
+
 	// A crashed member's Run would otherwise try for another TTL to revoke the lease that has expired.
 	if method == pb.Lease_LeaseRevoke_FullMethodName && r.connected.Err() != nil {
 		return rpctypes.ErrGRPCLeaseNotFound

@@ -69,6 +69,44 @@ func TestCrash_KeepsGrace(t *testing.T) {
 	require.Len(t, etcd.WaitBalanced(group, 2)["a"], 2)
 }
 
+// Only the replica's own client is cut off. A program with another would shut down gracefully, and repeat nothing.
+func TestCrash_FailsIfReplicaUsesAnotherClient(t *testing.T) {
+	t.Parallel()
+
+	failing := &failingTest{TB: t}
+	etcd := tenuretest.Start(failing, &tenuretest.Options{Timeout: 5 * time.Second})
+	other := etcd.Client()
+	a := etcd.Go("a", func(ctx context.Context, _ *clientv3.Client) error { return idleMember(nil)(ctx, other) })
+
+	require.Contains(t, failing.reportOf(a.Crash), "its client has sent no request")
+}
+
+func TestCrash_FailsAfterStop(t *testing.T) {
+	t.Parallel()
+
+	failing := &failingTest{TB: t}
+	a := tenuretest.Start(failing, nil).Go("a", idleMember(nil))
+	a.Stop()
+
+	require.Contains(t, failing.reportOf(a.Crash), `crash replica "a": it has already stopped or crashed`)
+}
+
+func TestWait_ReturnsAfterFunction(t *testing.T) {
+	t.Parallel()
+
+	// The replica writes a key and returns, unless its context is canceled first.
+	etcd := tenuretest.Start(t, nil)
+	a := etcd.Go("a", func(ctx context.Context, client *clientv3.Client) error {
+		_, err := client.Put(ctx, "/done", "")
+		return err
+	})
+
+	a.Wait()
+	found, err := etcd.Client().Get(t.Context(), "/done")
+	require.NoError(t, err)
+	require.Len(t, found.Kvs, 1)
+}
+
 func TestStop_DrainsAndCheckpoints(t *testing.T) {
 	t.Parallel()
 
@@ -128,6 +166,22 @@ func TestWaitBalanced_TimesOut(t *testing.T) {
 
 	report := failing.reportOf(func() { etcd.WaitBalanced(group, 1) })
 	require.Contains(t, report, "under /tenure/v1 is balanced among 1 members: timed out after 5s")
+}
+
+func TestWaitBalanced_ListsGroupsIfNameIsWrong(t *testing.T) {
+	t.Parallel()
+
+	// A member has joined its group.
+	failing := &failingTest{TB: t}
+	etcd := tenuretest.Start(failing, nil)
+	etcd.Go("a", idleMember(nil))
+	etcd.WaitBalanced(group, 1)
+
+	// The test swaps the names. A replica that fails ends the wait before its timeout.
+	etcd.Go("b", func(context.Context, *clientv3.Client) error { return errors.New("no database") })
+	report := failing.reportOf(func() { etcd.WaitBalanced(tenure.NewGroup("billing", "orders"), 1) })
+
+	require.Contains(t, report, `no member has joined it; the groups under that prefix are ["local/orders/billing"]`)
 }
 
 // idleMember returns a program that only owns its share of four partitions.
