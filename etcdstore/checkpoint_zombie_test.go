@@ -54,3 +54,26 @@ func TestCheckpoint_RejectsZombieAfterABA(t *testing.T) {
 	numbers, _ := sequences(t, client, a, group)
 	require.Equal(t, map[string]int64{"0": 21}, numbers)
 }
+
+// A checkpoint that is in flight during a restart is rejected by etcd, although its owner and its lease are the same.
+// Otherwise it would move the checkpoint from which the new run has started.
+func TestCheckpoint_InFlightIsFencedByRestart(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, func(t *simulation) {
+		s := t.start()
+		first := t.own(s, "ann")
+		require.NoError(t, first.Checkpoint(t.Context(), tenure.At(1)))
+
+		// The network delays checkpoint 2, and the owner restarts at 1.
+		late := s.delayCheckpointCopy(2)
+		checkpoint := first.beginCheckpoint(t.T, 2)
+		<-late.sent
+		second := claimAll(t.T, s.Store, t.group, "ann", []string{"0"}, &ClaimOptions{Restart: true})[0]
+		requireClaimStartsAt(t.T, second, 1)
+
+		// The checkpoint arrives. The revision that it expects still holds, so only the fence can reject it.
+		late.deliver()
+		require.ErrorIs(t, checkpoint.wait(), tenure.ErrOwnershipLost)
+		t.requirePosition(1)
+	})
+}

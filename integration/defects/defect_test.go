@@ -54,7 +54,7 @@ func All() []Defect {
 		{"The fence compares the owner's lease instead of the ownership's ModRevision", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `isOwner := claim.Fence()`,
 				`isOwner := clientv3.Compare(clientv3.LeaseValue(claim.key), "=", claim.term.ID())`),
-		}, simulation},
+		}, Finder{"etcdstore", "TestCheckpoint_InFlightIsFencedByRestart"}},
 		{"The fence only checks that the partition has an owner", []build.Edit{
 			edit("etcdstore", "ownership.go", `{ return txn.Unchanged(c.key, c.revision) }`,
 				`{
@@ -196,7 +196,7 @@ func All() []Defect {
 			edit("internal/groups", "assignment.go", `		if found != nil {
 			s.Session.Go(`, `		if found != nil && found.ModRevision < 0 {
 			s.Session.Go(`),
-		}, simulation},
+		}, Finder{"balancer", "TestOutage_PartitionsMoveWithoutWatches"}},
 		{"When a checkpoint replaces others that wait to be sent, their callers get a response before it is stored",
 			[]build.Edit{
 				edit("etcdstore", "pipeline.go", `		q.remove(w)
