@@ -24,128 +24,209 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// TestAuth_MembersSurviveTokenInvalidation starts members concurrently, on an etcd where authentication is as expensive
-// as in production. Then it restarts that etcd, which invalidates all tokens. No member may lose its lease or its
-// partition.
+// A member needs no access outside its prefix, so teams can share an etcd, each with its own credentials.
+func TestAuth_CredentialsLimitedToPrefix(t *testing.T) {
+	t.Parallel()
+
+	// The user shop may read and write only its own prefix.
+	etcd := etcdtest.Start(t)
+	etcdtest.EnableAuth(t, etcd.Client(t), "secret", etcdtest.Grant{
+		User: "shop", Prefix: "/tenure/shop/", Permission: clientv3.PermissionType(clientv3.PermReadWrite),
+	})
+	client := etcd.Client(t, func(config *clientv3.Config) {
+		config.Username = "shop"
+		config.Password = "secret"
+	})
+
+	// Its member joins, writes a checkpoint, and leaves without an error.
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	handler := func(_ context.Context, p *balancer.Partition) error {
+		defer stop()
+		return p.Checkpoint(tenure.At(1))
+	}
+	m, err := balancer.New(client, tenure.NewGroup("orders", "billing"), balancer.Fixed("0"), handler,
+		&balancer.Options{Prefix: "/tenure/shop", LeaseTTL: 30 * time.Second})
+	require.NoError(t, err)
+	require.NoError(t, m.Run(ctx))
+
+	written, err := client.Get(t.Context(), "/tenure/shop/local/orders/billing/checkpoint/0")
+	require.NoError(t, err)
+	require.Len(t, written.Kvs, 1)
+}
+
+// A restart of etcd invalidates all tokens, and verifying a password is slow. So each member authenticates only once
+// more, and not for each request that is rejected. No member may lose its lease or its partition.
 func TestAuth_MembersSurviveTokenInvalidation(t *testing.T) {
 	testkit.SkipUnderRace(t) // The race detector makes etcd too slow for its time limits.
 	t.Parallel()
-	etcd := etcdtest.StartProcesses(t, 1, func(cfg *embed.Config) { cfg.BcryptCost = embed.NewConfig().BcryptCost })
-	etcdtest.EnableAuth(t, etcd.Client(t), "secret")
 	const members = 12
-	f := &fleet{
-		handled: make([]int, members), balanced: make(chan struct{}, 1), restarted: make(chan struct{}),
-		written: make(chan error, members),
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	var running errgroup.Group
-	for i := range members {
-		running.Go(func() error { return f.run(ctx, i, etcd.Endpoints()) })
-	}
-	select {
-	case <-f.balanced:
-	case <-time.After(2 * time.Minute):
-		t.Fatal("the partitions were not balanced")
-	}
-	require.LessOrEqual(t, countLogins(t, etcd.Endpoints()[0]), 2*members)
-	starts := f.countStarts()
 
+	// Authentication is as expensive as in production.
+	etcd := etcdtest.StartProcesses(t, 1, func(config *embed.Config) { config.BcryptCost = embed.NewConfig().BcryptCost })
+	etcdtest.EnableAuth(t, etcd.Client(t), "secret")
+
+	// All members start concurrently, and get a partition each.
+	group := startPasswordGroup(t, etcd.Endpoints(), members)
+	group.awaitBalanced()
+	require.LessOrEqual(t, countAuthentications(t, etcd.Endpoints()[0]), 2*members)
+	starts := group.countStarts()
+
+	// etcd restarts. Every handler can still write a checkpoint, and none has been restarted.
 	etcd.Restart(0)
-	close(f.restarted)
-	for range members {
-		select {
-		case err := <-f.written:
-			require.NoError(t, err)
-		case <-time.After(2 * time.Minute):
-			t.Fatal("a member cannot write")
-		}
+	require.NoError(t, group.checkpointAll())
+	require.Equal(t, starts, group.countStarts(), "a member has lost its partition")
+	require.LessOrEqual(t, countAuthentications(t, etcd.Endpoints()[0]), members)
+
+	require.NoError(t, group.leave())
+}
+
+// authTimeout is how long a passwordGroup waits for an etcd that is busy with verifying passwords.
+const authTimeout = 2 * time.Minute
+
+// passwordGroup is a group with a partition for each member. Each member has its own client, with a password.
+type passwordGroup struct {
+	t          *testing.T
+	partitions []string
+	stop       context.CancelFunc
+	running    errgroup.Group
+
+	balanced   chan struct{} // receives when each member has a partition
+	checkpoint chan struct{} // closed when the handlers should write a checkpoint
+	written    chan error    // the results of those checkpoints
+
+	mu       sync.Mutex
+	handlers []int // the number of running handlers, by member
+	starts   int   // of handlers
+}
+
+func startPasswordGroup(t *testing.T, endpoints []string, members int) *passwordGroup {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	g := &passwordGroup{
+		t:          t,
+		stop:       stop,
+		balanced:   make(chan struct{}, 1),
+		checkpoint: make(chan struct{}),
+		written:    make(chan error, members),
+		handlers:   make([]int, members),
 	}
-	require.Equal(t, starts, f.countStarts(), "a member has lost its partition")
-	require.LessOrEqual(t, countLogins(t, etcd.Endpoints()[0]), members)
-	stop()
-	require.NoError(t, running.Wait())
+	for i := range members {
+		g.partitions = append(g.partitions, strconv.Itoa(i))
+	}
+
+	for i := range members {
+		g.running.Go(func() error { return g.runMember(ctx, i, endpoints) })
+	}
+	return g
 }
 
-// fleet is a group with a partition for each member.
-type fleet struct {
-	balanced  chan struct{} // receives when each member has a partition
-	restarted chan struct{} // closed when the members should write a checkpoint
-	written   chan error
-
-	mu      sync.Mutex
-	handled []int // number of partitions, by member
-	starts  int   // of handlers
-}
-
-func (f *fleet) run(ctx context.Context, member int, endpoints []string) error {
+func (g *passwordGroup) runMember(ctx context.Context, member int, endpoints []string) error {
 	client, err := clientv3.New(clientv3.Config{
-		Endpoints: endpoints, Username: "root", Password: "secret", DialTimeout: 2 * time.Minute,
+		Endpoints: endpoints, Username: "root", Password: "secret", DialTimeout: authTimeout,
 		DialOptions: lease.DialOptions(), Logger: zap.NewNop(),
 	})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	partitions := func(context.Context) (ids []string, err error) {
-		for i := range f.handled {
-			ids = append(ids, strconv.Itoa(i))
+
+	handler := func(ctx context.Context, p *balancer.Partition) error {
+		g.addHandlers(member, 1)
+		defer g.addHandlers(member, -1)
+
+		select {
+		case <-g.checkpoint:
+			g.written <- p.Checkpoint(tenure.At(1))
+			<-ctx.Done()
+		case <-ctx.Done():
 		}
-		return ids, nil
+		return nil
 	}
-	m, err := balancer.New(client, tenure.NewGroup("orders", "billing"), partitions,
-		func(ctx context.Context, p *balancer.Partition) error {
-			f.change(member, 1)
-			defer f.change(member, -1)
-			select {
-			case <-f.restarted:
-				f.written <- p.Checkpoint(tenure.At(1))
-				<-ctx.Done()
-			case <-ctx.Done():
-			}
-			return nil
-		}, &balancer.Options{LeaseTTL: time.Minute, OwnerID: strconv.Itoa(member)})
+
+	m, err := balancer.New(client, tenure.NewGroup("orders", "billing"), balancer.Fixed(g.partitions...), handler,
+		&balancer.Options{LeaseTTL: time.Minute, OwnerID: strconv.Itoa(member)})
 	if err != nil {
 		return err
 	}
 	return m.Run(ctx)
 }
 
-func (f *fleet) change(member, by int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.handled[member] += by
-	f.starts += max(0, by)
-	if !slices.ContainsFunc(f.handled, func(n int) bool { return n != 1 }) {
+// addHandlers records that a handler of a member has started (1) or returned (-1).
+func (g *passwordGroup) addHandlers(member, n int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.handlers[member] += n
+	g.starts += max(0, n)
+
+	if slices.Min(g.handlers) == 1 && slices.Max(g.handlers) == 1 {
 		select {
-		case f.balanced <- struct{}{}:
+		case g.balanced <- struct{}{}:
 		default:
 		}
 	}
 }
 
-func (f *fleet) countStarts() int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.starts
+func (g *passwordGroup) countStarts() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.starts
 }
 
-// countLogins returns how many Authenticate calls etcd has started since it was started.
-func countLogins(t *testing.T, endpoint string) int {
+// awaitBalanced waits until each member runs one handler.
+func (g *passwordGroup) awaitBalanced() {
+	g.t.Helper()
+
+	select {
+	case <-g.balanced:
+	case <-time.After(authTimeout):
+		g.t.Fatal("the partitions were not balanced")
+	}
+}
+
+// checkpointAll makes each handler write a checkpoint, and returns the first error.
+func (g *passwordGroup) checkpointAll() error {
+	g.t.Helper()
+	close(g.checkpoint)
+
+	for range g.partitions {
+		select {
+		case err := <-g.written:
+			if err != nil {
+				return err
+			}
+		case <-time.After(authTimeout):
+			g.t.Fatal("a member cannot write")
+		}
+	}
+	return nil
+}
+
+// leave stops all members, and returns the first error of Run.
+func (g *passwordGroup) leave() error {
+	g.stop()
+	return g.running.Wait()
+}
+
+// countAuthentications returns how many Authenticate calls etcd has received since it was started.
+func countAuthentications(t *testing.T, endpoint string) int {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, endpoint+"/metrics", nil)
 	require.NoError(t, err)
 	response, err := http.DefaultClient.Do(request)
 	require.NoError(t, err)
 	defer func() { _ = response.Body.Close() }()
+
 	const counter = `grpc_server_started_total{grpc_method="Authenticate",`
 	for lines := bufio.NewScanner(response.Body); lines.Scan(); {
-		if strings.HasPrefix(lines.Text(), counter) {
-			n, err := strconv.Atoi(lines.Text()[strings.LastIndex(lines.Text(), " ")+1:])
+		if line := lines.Text(); strings.HasPrefix(line, counter) {
+			n, err := strconv.Atoi(line[strings.LastIndex(line, " ")+1:])
 			require.NoError(t, err)
-			t.Logf("%d logins", n)
+			t.Logf("%d authentications", n)
 			return n
 		}
 	}
-	t.Fatal("etcd does not count logins")
+
+	t.Fatal("etcd does not count authentications")
 	return 0
 }

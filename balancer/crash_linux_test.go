@@ -5,37 +5,42 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/identity"
-	records "github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Even if it could prove the death, a member with another owner id waits until the leases of the dead member expire.
+// Only a successor with the same owner ID revokes the leases of a dead process (G2). Any other member waits until they
+// expire, even if it could prove the death.
 func TestMember_WaitsForLeaseOfDeadMember(t *testing.T) {
 	run(t, 8, func(t *testing.T, f *fleet) {
-		const ttl = 3 * time.Second
+		const deadTTL = 3 * time.Second
+
+		// A process on this machine dies. The kernel closes its lock file, which is the proof of its death.
 		lock, err := identity.AcquireLock()
 		require.NoError(t, err)
 		defer lock.Release()
 		require.NoError(t, lock.File().Close())
-		began := time.Now()
-		for key, value := range map[[2]string][]byte{
-			{"member", "dead"}: records.Encode(groups.MemberRecord{
-				OwnerID: "dead", Instance: "1", StartedAt: began.Add(-time.Hour), Host: identity.Host(), Lock: lock.Name(),
-			}),
-			{"planner", "current"}: records.Encode(groups.PlannerRecord{OwnerID: "dead", Lock: lock.Name()}),
-		} {
-			granted, err := f.client.Grant(soon(t), int64(ttl.Seconds()))
-			require.NoError(t, err)
-			f.put(key[0], key[1], string(value), clientv3.WithLease(granted.ID))
+
+		// It was a member and the planner. Both records are still there, each on its own lease.
+		died := time.Now()
+		member := groups.MemberRecord{
+			OwnerID: "dead", Instance: "1", StartedAt: died.Add(-time.Hour), Host: identity.Host(), Lock: lock.Name(),
 		}
+		planner := groups.PlannerRecord{OwnerID: "dead", Lock: lock.Name()}
+		f.putForDeadProcess("member", "dead", string(record.Encode(member)), deadTTL)
+		f.putForDeadProcess("planner", "current", string(record.Encode(planner)), deadTTL)
+
+		// A member with another owner ID joins. Neither record may disappear before its lease expires.
 		f.start("a", idleHandler)
-		f.await("a lease of the dead member has ended", func(s *groups.Snapshot) bool {
-			return len(s.Members) > 0 && (s.Members["dead"].OwnerID == "" || s.Planner.OwnerID == "a")
+		f.await("a record of the dead member is gone", func(s *groups.Snapshot) bool {
+			_, isMember := s.Members["dead"]
+			return len(s.Members) > 0 && (!isMember || s.Planner.OwnerID == "a")
 		})
-		require.GreaterOrEqual(t, time.Since(began), ttl)
+		require.GreaterOrEqual(t, time.Since(died), deadTTL)
+
+		// After that, the new member gets all partitions.
 		f.awaitOwned("a", 8)
 	})
 }

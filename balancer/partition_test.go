@@ -24,15 +24,18 @@ func TestAPI_MethodSets(t *testing.T) {
 		}
 		return names
 	}
+
 	require.Equal(t, []string{"Alive", "Metrics", "Ready", "Run"}, methods(reflect.TypeFor[*Member]()))
 	require.Equal(t, []string{"Checkpoint", "Fence", "FencingToken", "ID", "LeaseRemaining", "Mark", "Owned", "Position"},
 		methods(reflect.TypeFor[*Partition]()))
 }
 
-// Handlers mark at different times, and all marks of an interval share a few transactions.
+// All marks of a checkpoint interval are stored together, in a few transactions, whenever the handlers have made them.
 func TestMark_SharesTransactions(t *testing.T) {
 	simulate(t, 50, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
+
+		// Fifty handlers mark new positions at random times.
 		var sent traffic
 		f.makeWith(f.connect(sent.count), "a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
 			for retry.Sleep(ctx, retry.Jitter(time.Second)) == nil {
@@ -41,19 +44,28 @@ func TestMark_SharesTransactions(t *testing.T) {
 			return nil
 		}).run()
 		first := f.await("all marks are stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 50 })
+
+		// Twelve intervals pass. Each takes at most four transactions, instead of fifty.
 		before := sent.read()
 		<-time.After(time.Minute + time.Second)
-		require.LessOrEqual(t, sent.read().since(before).checkpoints, int64(12*4), "instead of 600")
-		for id, c := range f.mirror.Snapshot().Checkpoints {
-			require.Equal(t, time.Minute, c.LastModifiedTime.Sub(first.Checkpoints[id].LastModifiedTime))
-			require.Zero(t, c.LastModifiedTime.UnixNano()%int64(5*time.Second), "other processes write at the same time")
+		require.LessOrEqual(t, sent.read().since(before).checkpoints, int64(12*4))
+
+		// Every partition was stored in the last interval, at a multiple of it on the clock, like those of other processes.
+		last := f.mirror.Snapshot()
+		for _, id := range f.ids {
+			stored := last.Checkpoints[id].LastModifiedTime
+			require.Equal(t, time.Minute, stored.Sub(first.Checkpoints[id].LastModifiedTime), "partition %s", id)
+			require.Zero(t, stored.UnixNano()%int64(5*time.Second), "partition %s", id)
 		}
 	})
 }
 
+// A handler may mark its position even if it has made no progress. That costs etcd nothing.
 func TestMark_DoesNotRewriteStoredPosition(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
+
+		// The handler marks the same position every second.
 		var sent traffic
 		f.makeWith(f.connect(sent.count), "a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
 			for retry.Sleep(ctx, time.Second) == nil {
@@ -61,90 +73,53 @@ func TestMark_DoesNotRewriteStoredPosition(t *testing.T) {
 			}
 			return nil
 		}).run()
-		f.await("the mark is stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 1 })
+		f.awaitStoredPosition(7)
+
 		before := sent.read()
 		<-time.After(time.Minute)
 		require.Zero(t, sent.read().since(before).checkpoints)
 	})
 }
 
+// Mark returns no error. So a position that cannot be stored fails the handler, or its progress would be lost silently.
+func TestMark_InvalidPositionFailsHandler(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		const invalidUTF8 = "\xff"
+
+		var events eventLog
+		f.start("a", func(ctx context.Context, p *Partition) error {
+			p.Mark(tenure.AtOffset(invalidUTF8))
+			return idleHandler(ctx, p)
+		}, recordIn(&events), func(o *Options) { o.CheckpointInterval = 10 * time.Millisecond })
+
+		require.ErrorIs(t, events.await(t, EventFailed, 1)[0].Err, tenure.ErrInvalidArgument)
+	})
+}
+
 // A handler that only writes offsets needs no special case for an operator's reset.
 func TestCheckpoint_OffsetsAfterResetToEarliest(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
+		// Each run stores an offset, and then reports where it has started.
 		starts := make(chan tenure.Position, 10)
 		f.start("a", func(ctx context.Context, p *Partition) error {
 			start := p.Position()
 			if err := p.Checkpoint(tenure.AtOffset("c_9f3a")); err != nil {
 				return err
 			}
+
 			starts <- start
 			return idleHandler(ctx, p)
 		})
-		require.Zero(t, <-starts)
+		require.Zero(t, receive(t, starts, "the first run stores its offset"))
+
+		// An operator resets the partition to the earliest event.
 		s := f.await("the offset is stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 1 })
-		require.NoError(t, f.observer.RewriteCheckpoints(soon(t), s,
-			[]tenure.Checkpoint{{Group: f.group, PartitionID: "0", Position: tenure.Earliest()}},
-			&groups.RewriteOptions{TakeAway: true}))
-		start := <-starts
+		reset := []tenure.Checkpoint{{Group: f.group, PartitionID: "0", Position: tenure.Earliest()}}
+		require.NoError(t, f.observer.RewriteCheckpoints(soon(t), s, reset, &groups.RewriteOptions{TakeAway: true}))
+
+		// The next run sees no offset, like the first one, and can store its own.
+		start := receive(t, starts, "the second run stores its offset")
 		require.Equal(t, tenure.Earliest(), start)
 		require.Empty(t, start.Offset())
-	})
-}
-
-func TestMark_InvalidPositionFailsHandler(t *testing.T) {
-	run(t, 1, func(t *testing.T, f *fleet) {
-		var events eventLog
-		f.start("a", func(ctx context.Context, p *Partition) error {
-			p.Mark(tenure.AtOffset("\xff"))
-			return idleHandler(ctx, p)
-		}, recordIn(&events), func(o *Options) { o.CheckpointInterval = 10 * time.Millisecond })
-		require.ErrorIs(t, events.await(t, EventFailed, 1)[0].Err, tenure.ErrInvalidArgument)
-	})
-}
-
-// A panic in a callback fails a partition, and the member continues.
-func TestMember_SurvivesCallbackPanics(t *testing.T) {
-	t.Parallel()
-	for name, panics := range map[string]func(*Options){
-		"Lag": func(o *Options) {
-			o.Lag = func(context.Context, string, tenure.Position) (int64, error) { panic("boo") }
-		},
-		"OnEvent": func(o *Options) {
-			record := o.OnEvent
-			o.OnEvent = func(e Event) {
-				record(e)
-				panic("boo")
-			}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, 1, func(t *testing.T, f *fleet) {
-				var events eventLog
-				m := f.make("a", Fixed(f.ids...), idleHandler, recordIn(&events), panics).restartFast()
-				m.timing.lag = 10 * time.Millisecond
-				m.run()
-				require.ErrorContains(t, events.await(t, EventFailed, 2)[1].Err, name+" panicked: boo")
-				m.leave()
-				require.NoError(t, m.err)
-			})
-		})
-	}
-}
-
-func TestSource_Panics(t *testing.T) {
-	run(t, 1, func(t *testing.T, f *fleet) {
-		first := f.make("a", func(context.Context) ([]string, error) { panic("boo") }, idleHandler)
-		first.run()
-		<-first.done
-		require.ErrorContains(t, first.err, "the source panicked: boo")
-
-		calls := 0
-		f.make("b", func(context.Context) ([]string, error) {
-			if calls++; calls == 2 {
-				panic("boo")
-			}
-			return numbered(min(calls, 2)), nil
-		}, idleHandler, func(o *Options) { o.SourceInterval = 100 * time.Millisecond }).run()
-		f.awaitOwned("b", 2)
 	})
 }

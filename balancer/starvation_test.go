@@ -34,10 +34,14 @@ const (
 // busyTTL is long enough that other processes on a busy machine do not starve the child.
 const busyTTL = 6 * time.Second
 
+// A member that cannot renew its lease because its handlers use all the CPU says so. If it reported that etcd cannot be
+// reached, the operator would look in the wrong place.
 func TestStarvation_IsNotBlamedOnEtcd(t *testing.T) {
+	// etcd is healthy, but 150 goroutines compete for the member's only CPU.
 	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
 	member := startBusyMember(t, etcd, 150)
 
+	// Each message on the way to the lost lease names the cause, the measurement and the remedy.
 	const measured = `.*starved of CPU.*up to 1\d\d in the run queue.*add CPUs`
 	member.await("lease renewal is late" + measured)
 	member.await("partition ownership uncertain" + measured)
@@ -47,27 +51,32 @@ func TestStarvation_IsNotBlamedOnEtcd(t *testing.T) {
 	require.NotContains(t, member.output(), tenure.ErrUnreachable.Error())
 }
 
+// If etcd does not respond, the member reports that, even if a few goroutines keep its CPU busy.
 func TestStarvation_IsNotBlamedForOutage(t *testing.T) {
 	for _, goroutines := range []int{0, 2} {
 		t.Run(fmt.Sprintf("%d busy goroutines", goroutines), func(t *testing.T) {
 			etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
 			member := startBusyMember(t, etcd, goroutines)
 
+			// etcd stops responding.
 			etcd.Pause(0)
 			defer etcd.Resume(0)
+
+			// The member blames etcd, and never the CPU.
 			member.await("lease no longer trusted.*etcd cannot be reached")
 			member.await("not ready: there is no lease.*etcd cannot be reached")
-
 			require.NotContains(t, member.output(), "starved")
 		})
 	}
 }
 
-// A CPU quota also stops the whole process, for shorter times.
+// A member that loses its lease because its process was paused reports the pause, and does not blame etcd. It points to
+// the CPU quota, which also stops the whole process, for shorter times.
 func TestStarvation_IncludesPause(t *testing.T) {
 	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
 	member := startBusyMember(t, etcd, 0)
 
+	// The process is paused for as long as its lease lasts.
 	require.NoError(t, member.process.Signal(syscall.SIGSTOP))
 	<-time.After(busyTTL)
 	require.NoError(t, member.process.Signal(syscall.SIGCONT))
@@ -85,6 +94,7 @@ func TestStarvation_Child(t *testing.T) {
 	goroutines, err := strconv.Atoi(os.Getenv(busyGoroutinesEnv))
 	require.NoError(t, err)
 
+	// The parent reads the log from standard output.
 	log := zap.NewExample()
 	client := etcdtest.NewClient(t, []string{endpoint})
 	keeper, err := lease.NewKeeper(soon(t), client, &lease.Options{TTL: busyTTL, Logger: log})
@@ -92,6 +102,7 @@ func TestStarvation_Child(t *testing.T) {
 	store, err := etcdstore.NewWithKeeper(client, keeper, &etcdstore.Options{Logger: log})
 	require.NoError(t, err)
 
+	// The handler's goroutines keep computing after it has returned.
 	handler := func(ctx context.Context, p *Partition) error {
 		log.Info("handler started")
 		for range goroutines {
@@ -108,6 +119,7 @@ func TestStarvation_Child(t *testing.T) {
 	m, err := New(client, group, Fixed("0"), handler, options)
 	require.NoError(t, err)
 
+	// A readiness probe logs why it fails.
 	go func() {
 		for range time.Tick(busyTTL / 10) {
 			if err := m.Ready(); err != nil {
@@ -115,6 +127,7 @@ func TestStarvation_Child(t *testing.T) {
 			}
 		}
 	}()
+
 	require.NoError(t, m.Run(t.Context()))
 }
 

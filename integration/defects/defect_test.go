@@ -170,7 +170,7 @@ func All() []Defect {
 		{"A member does not compare its partitions with the keys on its lease", []build.Edit{
 			edit("balancer", "reconciler.go", `	rc.auditor.step(ctx, now, &rc.slots)
 `, ``),
-		}, Finder{"balancer", "TestRecords_AreRestoredAfterDeletion"}},
+		}, Finder{"balancer", "TestRecords_DeletedOwnershipIsClaimedAgain"}},
 		{"A planner that has been replaced still writes assignments", []build.Edit{
 			edit("internal/groups", "planner.go", `			If:   []clientv3.Cmp{txn.Unchanged(p.key, p.fence)},
 `, ``),

@@ -1,0 +1,123 @@
+package balancer
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+)
+
+// On a real etcd, eight members that start together share 128 partitions within a second.
+func TestColdStart_TakesUnderOneSecond(t *testing.T) {
+	testkit.Within(t, time.Second, func(t *testing.T) time.Duration {
+		took := coldStart(newFleet(t, etcdtest.Shared(), 128))
+		t.Logf("balanced after %v", took)
+		return took
+	})
+}
+
+// The first plan waits for the members that start together, so that no partition has to move. This needs virtual time,
+// in which a busy machine cannot delay a member for longer than the rebalance delay.
+func TestColdStart_ClaimsEachPartitionOnce(t *testing.T) {
+	simulate(t, 128, func(t *testing.T, f *fleet) {
+		coldStart(f)
+		require.Equal(t, 128, f.claims(0))
+	})
+}
+
+// coldStart starts eight members together, and returns the time until they are balanced.
+func coldStart(f *fleet) time.Duration {
+	f.t.Helper()
+	f.ttl = longTTL
+	members := f.makeIdleMembers(8)
+
+	began := time.Now()
+	for _, m := range members {
+		m.run()
+	}
+	f.awaitBalanced(len(members))
+
+	return time.Since(began)
+}
+
+// The planner takes partitions from the existing members for one that joins. CONTRIBUTING.md quotes this test.
+func TestJoin_NewMemberGetsItsShare(t *testing.T) {
+	run(t, 6, func(_ *testing.T, f *fleet) {
+		f.start("a", idleHandler)
+		f.awaitBalanced(1)
+		f.start("b", idleHandler)
+		f.awaitBalanced(2)
+	})
+}
+
+// A join moves no more partitions than the new member needs, and interrupts no other handler.
+func TestJoin_MovesOnlyShareOfNewMember(t *testing.T) {
+	run(t, 1024, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		members := f.makeIdleMembers(32)
+
+		// 31 members share the partitions.
+		for _, m := range members[:31] {
+			m.run()
+		}
+		before := f.awaitBalanced(31)
+
+		// One more joins.
+		joined := time.Now()
+		members[31].run()
+		after := f.awaitBalanced(32)
+		t.Logf("balanced again after %v", time.Since(joined))
+
+		// Its share is 1024 / 32 partitions.
+		moved := 0
+		for id, ownership := range after.Ownerships {
+			if ownership.OwnerID != before.Ownerships[id].OwnerID {
+				moved++
+			}
+		}
+		require.Equal(t, 32, moved)
+		require.Equal(t, 32, f.claims(before.Revision), "each of them is claimed once")
+	})
+}
+
+// The planner does not rebalance after each join of a rolling start, which would move partitions again and again.
+func TestJoin_ManyMembersInOneSecond(t *testing.T) {
+	run(t, 200, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		members := f.makeIdleMembers(50)
+
+		// A member starts every 20 ms.
+		tick := time.NewTicker(time.Second / 50)
+		defer tick.Stop()
+		for _, m := range members {
+			<-tick.C
+			m.run()
+		}
+		f.awaitBalanced(50)
+
+		// Each partition was claimed, and has moved at most once after that.
+		claims := make(map[string]int)
+		for _, event := range f.history(0) {
+			if event.owned {
+				claims[event.partition]++
+			}
+		}
+		require.Len(t, claims, len(f.ids))
+		for id, n := range claims {
+			require.LessOrEqual(t, n, 2, "claims of partition %s", id)
+		}
+	})
+}
+
+// makeIdleMembers returns members with idle handlers that do not run yet.
+func (f *fleet) makeIdleMembers(n int) []*testMember {
+	f.t.Helper()
+	members := make([]*testMember, n)
+	for i := range members {
+		members[i] = f.make(memberName(i), Fixed(f.ids...), idleHandler)
+	}
+	return members
+}
