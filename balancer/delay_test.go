@@ -7,60 +7,46 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
-// startFailing starts member a, whose handler always returns err, and returns the times of its calls.
-func (f *fleet) startFailing(err error) <-chan time.Time {
-	calls := make(chan time.Time, 1000)
-	f.start("a", func(context.Context, *Partition) error {
-		calls <- time.Now()
-		return err
-	}, withoutLog)
-
-	return calls
-}
-
-// takeAway resets the checkpoint of partition 0, as an operator does while it has an owner.
-func (f *fleet) takeAway() {
-	f.t.Helper()
-	reset := tenure.Checkpoint{Group: f.group, PartitionID: "0", Position: tenure.At(3)}
-	require.NoError(f.t, f.observer.RewriteCheckpoints(soon(f.t), f.mirror.Snapshot(), []tenure.Checkpoint{reset},
-		&groups.RewriteOptions{TakeAway: true}))
-}
-
+// A handler restarts when the delay that it has requested is over, even if the member claims the partition again
+// before that.
 func TestRetryAfter_DelaysRestartOfHandler(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
+		const delay = 10 * time.Minute
 		f.ttl = longTTL
-		calls := f.startFailing(tenure.RetryAfter(10*time.Minute, errBroken))
-		first := <-calls
+		calls := f.startFailing(tenure.RetryAfter(delay, errBroken))
+		due := (<-calls).Add(delay)
 
 		// It has failed only once, but the partition must not look healthy for all that time.
-		found := f.awaitCondition("the failure is published", func(f groups.Failure) bool { return f.Count == 1 })
-		require.Equal(t, errBroken.Error(), found.Error)
+		failure := f.awaitFailure("one failure is published", func(r groups.Failure) bool { return r.Count == 1 })
+		require.Equal(t, errBroken.Error(), failure.Error)
 
 		// The member loses its lease, and claims the partition again.
-		_, err := f.client.Revoke(soon(t), clientv3.LeaseID(f.simulated.LeaseOf(f.key("ownership", "0"))))
-		require.NoError(t, err)
+		f.revokeLease(f.members[0])
 		f.awaitUnowned()
 		f.awaitOwned("a", 1)
 
-		require.WithinRange(t, <-calls, first.Add(10*time.Minute), first.Add(10*time.Minute+time.Second))
+		require.WithinRange(t, <-calls, due, due.Add(time.Second))
 	})
 }
 
+// A requested delay is a minimum. Each restart is a claim, so a tiny delay would otherwise flood etcd.
 func TestRetryAfter_DoesNotShortenBackoffOfHandler(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		calls := f.startFailing(tenure.RetryAfter(time.Millisecond, errBroken))
+
 		<-time.After(time.Minute)
+		require.Greater(t, len(calls), 1)
 		require.Less(t, len(calls), 10)
 	})
 }
 
+// An operator's reset may have removed the reason for a requested delay, so the handler restarts immediately.
 func TestRetryAfter_EndsWhenPartitionIsTakenAway(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
@@ -68,69 +54,18 @@ func TestRetryAfter_EndsWhenPartitionIsTakenAway(t *testing.T) {
 		<-calls
 		<-time.After(time.Minute)
 
-		f.takeAway()
+		f.resetToEvent3()
 		require.WithinDuration(t, time.Now(), <-calls, time.Second)
 	})
 }
 
-func TestLose_EndsRestartDelayButKeepsBackoff(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, f *fleet) {
-		// The handler has failed so often that its next restart is at least 30 s away.
-		f.ttl = longTTL
-		calls := f.startFailing(errBroken)
-		for range 8 {
-			<-calls
-		}
-		<-time.After(5 * time.Second)
-
-		// An operator resets the checkpoint.
-		f.takeAway()
-		taken := time.Now()
-		require.WithinDuration(t, taken, <-calls, time.Second)
-
-		// That has not helped, and the member claims no more often than before.
-		require.Greater(t, (<-calls).Sub(taken), 30*time.Second)
-	})
-}
-
-func TestBackoff_EndsWhenOperatorIntervenes(t *testing.T) {
-	t.Parallel()
-
-	for name, intervene := range map[string]func(*testing.T, *fleet){
-		"reset": func(_ *testing.T, f *fleet) { f.takeAway() },
-		"retry": func(t *testing.T, f *fleet) {
-			require.NoError(t, admin.DeleteOwnerships(soon(t), f.observer.Store, f.mirror.Snapshot().Ownerships["0"]))
-		},
-		"pause and resume": func(t *testing.T, f *fleet) {
-			require.NoError(t, admin.Pause(soon(t), f.observer.Store, f.mirror.Snapshot(), groups.Control{}, "0"))
-			require.NoError(t, admin.Resume(soon(t), f.observer.Store, f.awaitUnowned(), "0"))
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, 1, func(t *testing.T, f *fleet) {
-				// The handler has failed so often that its next restart is at least 30 s away. Another member is idle.
-				f.ttl = longTTL
-				calls := f.startFailing(errBroken)
-				f.awaitOwned("a", 1)
-				f.start("b", func(context.Context, *Partition) error { return errBroken }, withoutLog)
-				require.NoError(t, admin.SetControl(soon(t), f.observer.Store, f.group, groups.Cordon, groups.Control{}, "b"))
-
-				for range 8 {
-					<-calls
-				}
-				<-time.After(5 * time.Second)
-
-				intervene(t, f)
-				require.WithinDuration(t, time.Now(), <-calls, time.Second)
-			})
-		})
-	}
-}
-
+// A source that has requested a delay is not called before it is over, even if the member has a reason to.
 func TestRetryAfter_DelaysLaterCallsOfSource(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
-		// The source works at the start, and then asks for a delay.
+		const delay = 10 * time.Minute
 		f.ttl = longTTL
+
+		// The source works at the start, and then asks for a delay.
 		var hasStarted atomic.Bool
 		calls := make(chan time.Time, 1000)
 		f.make("a", func(context.Context) ([]string, error) {
@@ -139,18 +74,19 @@ func TestRetryAfter_DelaysLaterCallsOfSource(t *testing.T) {
 			}
 
 			calls <- time.Now()
-			return nil, tenure.RetryAfter(10*time.Minute, errBroken)
+			return nil, tenure.RetryAfter(delay, errBroken)
 		}, idleHandler, withoutLog).run()
-		first := <-calls
+		due := (<-calls).Add(delay)
 
-		// The group gets a new partition, which calls for a refresh. The member tells the planner what it knows.
+		// The group gets a new partition, which calls for a refresh. The member tells the planner what it knows instead.
 		require.NoError(t, f.observer.AddPartitions(soon(t), f.group, []string{"1"}))
 		f.await("the member lacks the partition", func(s *groups.Snapshot) bool { return len(s.Members["a"].Lacks) == 1 })
 
-		require.WithinRange(t, <-calls, first.Add(10*time.Minute), first.Add(11*time.Minute))
+		require.WithinRange(t, <-calls, due, due.Add(time.Minute))
 	})
 }
 
+// A requested delay is also only a minimum while a member retries the first call of its source.
 func TestRetryAfter_DoesNotShortenBackoffOfFirstListing(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		var calls atomic.Int64
@@ -160,15 +96,19 @@ func TestRetryAfter_DoesNotShortenBackoffOfFirstListing(t *testing.T) {
 		}, idleHandler, withoutLog).run()
 
 		<-time.After(time.Minute)
+		require.Greater(t, calls.Load(), int64(1))
 		require.Less(t, calls.Load(), int64(20))
 	})
 }
 
+// A delay that Lag requests applies only to the partition of that call.
 func TestRetryAfter_DelaysLagOfOnePartition(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
-		// Lag asks for a delay in one of two partitions.
+		const delay = 10 * time.Minute
 		f.ttl = longTTL
-		calls := make(chan time.Time, 1000)
+
+		// Lag asks for a delay in one of two partitions.
+		delayedCalls := make(chan time.Time, 1000)
 		var otherCalls atomic.Int64
 		f.start("a", idleHandler, withoutLog, func(o *Options) {
 			o.Lag = func(_ context.Context, partition string, _ tenure.Position) (int64, error) {
@@ -177,13 +117,91 @@ func TestRetryAfter_DelaysLagOfOnePartition(t *testing.T) {
 					return 0, nil
 				}
 
-				calls <- time.Now()
-				return 0, tenure.RetryAfter(10*time.Minute, errBroken)
+				delayedCalls <- time.Now()
+				return 0, tenure.RetryAfter(delay, errBroken)
 			}
 		})
+		due := (<-delayedCalls).Add(delay)
 
-		first := <-calls
-		require.WithinRange(t, <-calls, first.Add(10*time.Minute), first.Add(11*time.Minute))
+		// While that one waits, the other is measured every 30 s.
+		require.WithinRange(t, <-delayedCalls, due, due.Add(time.Minute))
 		require.GreaterOrEqual(t, otherCalls.Load(), int64(20))
 	})
+}
+
+// The loss of a partition ends the current delay, but its failures still count.
+func TestLose_EndsRestartDelayButKeepsBackoff(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		calls := f.startFailing(errBroken)
+		awaitLongBackoff(calls)
+
+		// An operator resets the checkpoint, and the handler restarts immediately.
+		f.resetToEvent3()
+		reset := time.Now()
+		require.WithinDuration(t, reset, <-calls, time.Second)
+
+		// That has not helped, and the member claims no more often than before.
+		require.Greater(t, (<-calls).Sub(reset), 30*time.Second)
+	})
+}
+
+// An operator who has removed the cause of the failures must not have to wait for the backoff.
+func TestBackoff_EndsWhenOperatorIntervenes(t *testing.T) {
+	t.Parallel()
+	for name, intervene := range map[string]func(*fleet){
+		"reset":            (*fleet).resetToEvent3,
+		"retry":            (*fleet).retryPartition0,
+		"pause and resume": (*fleet).pauseAndResumePartition0,
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(t *testing.T, f *fleet) {
+				f.ttl = longTTL
+				calls := f.startFailing(errBroken)
+				f.awaitOwned("a", 1)
+
+				// Another member is idle, but cordoned, so the partition will come back to the first one.
+				f.start("b", brokenHandler, withoutLog)
+				require.NoError(t, admin.SetControl(soon(t), f.observer.Store, f.group, groups.Cordon, groups.Control{}, "b"))
+				awaitLongBackoff(calls)
+
+				intervene(f)
+				require.WithinDuration(t, time.Now(), <-calls, time.Second)
+			})
+		})
+	}
+}
+
+// startFailing starts member a, whose handler always returns err, and returns the times of its calls.
+func (f *fleet) startFailing(err error) <-chan time.Time {
+	f.t.Helper()
+	calls := make(chan time.Time, 1000)
+	f.start("a", func(context.Context, *Partition) error {
+		calls <- time.Now()
+		return err
+	}, withoutLog)
+
+	return calls
+}
+
+// awaitLongBackoff waits until a handler has failed so often that its restart delay is at least 30 s, and until the
+// first 5 s of that delay have passed.
+func awaitLongBackoff(calls <-chan time.Time) {
+	for range 8 {
+		<-calls
+	}
+
+	<-time.After(5 * time.Second)
+}
+
+// retryPartition0 deletes the partition's ownership, as an operator's retry does.
+func (f *fleet) retryPartition0() {
+	f.t.Helper()
+	require.NoError(f.t, admin.DeleteOwnerships(soon(f.t), f.observer.Store, f.mirror.Snapshot().Ownerships["0"]))
+}
+
+func (f *fleet) pauseAndResumePartition0() {
+	f.t.Helper()
+	require.NoError(f.t, admin.Pause(soon(f.t), f.observer.Store, f.mirror.Snapshot(), groups.Control{}, "0"))
+	require.NoError(f.t, admin.Resume(soon(f.t), f.observer.Store, f.awaitUnowned(), "0"))
 }

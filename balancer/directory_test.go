@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,392 +12,253 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
-	"go.uber.org/zap/zaptest/observer"
-	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
-	"github.com/tenure-go/tenure/integration/testkit/network"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/retry"
 )
 
-func withAddress(o *Options) { o.Address = o.OwnerID + ":80" }
-
-func (f *fleet) directory(client *clientv3.Client) *Directory {
-	f.t.Helper()
-	log := zaptest.NewLogger(f.t, zaptest.Level(zap.WarnLevel))
-	d, err := OpenDirectory(soon(f.t), client, f.group, &DirectoryOptions{Logger: log})
-	require.NoError(f.t, err)
-	f.t.Cleanup(d.Close)
-	return d
-}
-
-// own puts the ownership of a fictitious owner, and returns what a directory should report.
-func (f *fleet) own(partition, id string) Owner {
-	f.t.Helper()
-	granted, err := f.client.Grant(soon(f.t), 3600)
-	require.NoError(f.t, err)
-	value := record.EncodeOwnership(tenure.Ownership{OwnerID: id, Address: id + ":80"}, "")
-	return Owner{id, id + ":80", f.put("ownership", partition, string(value), clientv3.WithLease(granted.ID))}
-}
-
-// awaitOwner waits until a directory names an owner, or none for "". Unlike Do, it gives the directory no hint.
-func awaitOwner(t *testing.T, d *Directory, partition, id string) {
-	t.Helper()
-	for late := time.After(2 * testTimeout); ; {
-		changed := d.owners.Lookup(partition).Changed
-		if owner, _ := d.Owner(partition); owner.ID == id {
-			return
-		}
-		select {
-		case <-changed:
-		case <-late:
-			t.Fatalf("the directory does not name %q as the owner of %s", id, partition)
-		}
-	}
-}
-
-// onlyTo returns a function for Do whose requests only one owner accepts.
-func onlyTo(id string) func(context.Context, Owner) error {
-	return func(_ context.Context, owner Owner) error {
-		if owner.ID != id {
-			return ErrNotOwner
-		}
-		return nil
-	}
-}
-
-// A member with a grace deletes its own record before it drains, and must still be found.
+// A directory names a member from its claim until its release. A member with a grace deletes its own record before it
+// drains, and must still be found.
 func TestDirectory_FollowsOwnersFromJoinThroughDrain(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
+		// The directory is opened before the group exists.
 		client := f.connect()
-		d := f.directory(client)
-		_, owned := d.Owner("0")
-		require.False(t, owned)
+		d := f.openDirectory(client)
+		d.requireUnowned("0")
 
-		tokens, draining, drained := make(chan int64, 1), make(chan struct{}), make(chan struct{})
+		// A member joins. The directory has its address, and the fencing token that its handler has.
+		tokens := make(chan int64, 1)
+		call := newDeafCall(t)
 		a := f.makeWith(client, "a", Fixed("0"), func(ctx context.Context, p *Partition) error {
 			tokens <- p.FencingToken()
-			<-ctx.Done()
-			close(draining)
-			<-drained
+			call.hang(ctx)
 			return nil
-		}, withAddress, func(o *Options) { o.Grace = time.Second })
+		}, withAddress, graceOf(time.Second))
 		a.run()
-		require.NoError(t, d.Do(soon(t), "0", onlyTo("a")))
-		want := Owner{"a", "a:80", <-tokens}
-		owner, _ := d.Owner("0")
-		require.Equal(t, want, owner)
+		require.NoError(t, d.Do(soon(t), "0", acceptedBy("a")))
+		want := Owner{ID: "a", Address: "a:80", FencingToken: <-tokens}
+		d.requireOwner("0", want)
 
+		// It starts to leave. While it drains, even a new directory finds it.
 		b := f.start("b", idleHandler, withAddress)
 		a.end()
-		<-draining
-		require.NoError(t, retry.Sleep(soon(t), time.Second))
-		owner, _ = f.directory(client).Owner("0")
-		close(drained)
-		require.Equal(t, want, owner)
+		<-call.canceled
+		<-time.After(time.Second)
+		f.openDirectory(client).requireOwner("0", want)
 
+		// The drain ends, and requests reach the next owner.
+		call.end()
 		a.leave()
-		require.NoError(t, d.Do(soon(t), "0", onlyTo("b")))
+		require.NoError(t, d.Do(soon(t), "0", acceptedBy("b")))
+
+		// The last member leaves.
 		b.leave()
-		awaitOwner(t, d, "0", "")
+		d.awaitUnowned("0")
 	})
 }
 
+// A record that no live owner can have written counts as no ownership, whether the watch or the first read finds it.
 func TestDirectory_IgnoresInvalidOwnerships(t *testing.T) {
-	simulate(t, 0, func(t *testing.T, f *fleet) {
-		d := f.directory(f.connect())
-		for _, id := range []string{"copied", "corrupt", "%zz"} {
-			f.own(id, "a")
-		}
+	simulate(t, 0, func(_ *testing.T, f *fleet) {
+		watching := f.openDirectory(f.connect())
+
+		// One ownership is replaced by a copy without a lease, and one by a value of the wrong type.
+		f.putOwner("copied", "a")
 		f.put("ownership", "copied", `{"owner_id":"a","address":"a:80"}`)
+		f.putOwner("corrupt", "a")
 		f.put("ownership", "corrupt", `{"owner_id":7}`, clientv3.WithIgnoreLease())
-		want := f.own("a%2Fb", "a")
-		awaitOwner(t, d, "a/b", "a")
-		for _, d := range []*Directory{d, f.directory(f.connect())} {
-			for id, want := range map[string]Owner{"copied": {}, "corrupt": {}, "%zz": {}, "": {}, "a/b": want} {
-				owner, owned := d.Owner(id)
-				require.Equal(t, want, owner, id)
-				require.Equal(t, want.ID != "", owned, id)
-			}
+
+		// One key has an invalid escape, and the last one a valid escape.
+		f.putOwner("%zz", "a")
+		valid := f.putOwner("a%2Fb", "a")
+		watching.awaitOwner("a/b", "a")
+
+		for _, d := range []testDirectory{watching, f.openDirectory(f.connect())} {
+			d.requireOwner("a/b", valid)
+			d.requireUnowned("copied")
+			d.requireUnowned("corrupt")
+			d.requireUnowned("%zz")
+			d.requireUnowned("")
 		}
-	})
-}
-
-func TestDirectory_DoRetriesOnlyUndeliveredRequests(t *testing.T) {
-	simulate(t, 0, func(t *testing.T, f *fleet) {
-		f.own("0", "a")
-		d := f.directory(f.connect())
-		broken, calls := errors.New("connection reset"), 0
-		require.Equal(t, broken, d.Do(soon(t), "0", func(context.Context, Owner) error {
-			calls++
-			return broken
-		}))
-		require.Equal(t, 1, calls)
-
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		require.NotErrorIs(t, d.Do(ctx, "0", func(ctx context.Context, _ Owner) error {
-			<-ctx.Done()
-			return ctx.Err()
-		}), ErrNotDelivered)
-
-		calls = 0
-		var claimed time.Time
-		require.NoError(t, d.Do(soon(t), "0", func(ctx context.Context, owner Owner) error {
-			if calls++; calls == 20 { // The delay is at its maximum.
-				f.own("0", "b")
-				claimed = time.Now()
-			}
-			return onlyTo("b")(ctx, owner)
-		}))
-		require.Equal(t, 21, calls)
-		require.Less(t, time.Since(claimed), 10*time.Millisecond, "a new owner ends the delay")
 	})
 }
 
 // The directory follows the group's list, which members extend when they refresh their source, and never shorten.
 func TestDirectory_KnowsPartitionsUntilRemoval(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
+		const patience = 5 * time.Minute
 		var listed atomic.Pointer[[]string]
 		listed.Store(&[]string{"0"})
 		source := func(context.Context) ([]string, error) { return *listed.Load(), nil }
 		f.make("a", source, idleHandler, withAddress).run()
-		d := f.directory(f.connect())
-		awaitOwner(t, d, "0", "a")
-		do := func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-			defer cancel()
-			return d.Do(ctx, "1", onlyTo("a"))
-		}
+		d := f.openDirectory(f.connect())
+		d.awaitOwner("0", "a")
 
+		// The stream gets a partition. It is unknown until the member has refreshed its source.
 		listed.Store(&[]string{"0", "1"})
-		require.ErrorIs(t, do(), ErrUnknownPartition)
-		awaitOwner(t, d, "1", "a")
-		require.NoError(t, do())
+		require.ErrorIs(t, d.doWithin(patience, "1", acceptedBy("a")), ErrUnknownPartition)
+		d.awaitOwner("1", "a")
+		require.NoError(t, d.doWithin(patience, "1", acceptedBy("a")))
 
+		// The stream loses it again. It stays in the group's list, so a request waits for an owner.
 		listed.Store(&[]string{"0"})
-		awaitOwner(t, d, "1", "")
-		require.ErrorIs(t, do(), context.DeadlineExceeded)
+		d.awaitUnowned("1")
+		require.ErrorIs(t, d.doWithin(patience, "1", acceptedBy("a")), context.DeadlineExceeded)
 
+		// An operator removes it from the list.
 		require.NoError(t, admin.RemovePartitions(soon(t), f.observer.Store, f.group, []string{"1"}))
-		require.ErrorIs(t, do(), ErrUnknownPartition)
+		require.ErrorIs(t, d.doWithin(patience, "1", acceptedBy("a")), ErrUnknownPartition)
 	})
 }
 
-func TestDirectory_DoReportsWhyItCannotSend(t *testing.T) {
+// After any error but ErrNotOwner, the request may have had an effect, so it must not be sent again.
+func TestDirectory_DoDoesNotRetryAfterOtherErrors(t *testing.T) {
+	simulate(t, 0, func(t *testing.T, f *fleet) {
+		f.putOwner("0", "a")
+		d := f.openDirectory(f.connect())
+
+		errReset := errors.New("connection reset")
+		sends := 0
+		err := d.Do(soon(t), "0", func(context.Context, Owner) error {
+			sends++
+			return errReset
+		})
+
+		require.Equal(t, errReset, err)
+		require.Equal(t, 1, sends)
+	})
+}
+
+// A request that times out in flight may have had an effect. ErrNotDelivered would tell the caller that a retry is
+// safe.
+func TestDirectory_DoDoesNotReportTimedOutRequestAsUndelivered(t *testing.T) {
+	simulate(t, 0, func(t *testing.T, f *fleet) {
+		f.putOwner("0", "a")
+		d := f.openDirectory(f.connect())
+
+		err := d.doWithin(time.Second, "0", func(ctx context.Context, _ Owner) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NotErrorIs(t, err, ErrNotDelivered)
+	})
+}
+
+// Do retries a rejected request with a backoff, but a new owner ends the delay.
+func TestDirectory_DoRetriesAsSoonAsOwnerChanges(t *testing.T) {
+	simulate(t, 0, func(t *testing.T, f *fleet) {
+		f.putOwner("0", "a")
+		d := f.openDirectory(f.connect())
+
+		// The owner rejects the request 20 times, so the delay is at its maximum when another member claims the partition.
+		sends := 0
+		var claimed time.Time
+		err := d.Do(soon(t), "0", func(ctx context.Context, owner Owner) error {
+			sends++
+			if sends == 20 {
+				f.putOwner("0", "b")
+				claimed = time.Now()
+			}
+			return acceptedBy("b")(ctx, owner)
+		})
+
+		// The very next attempt goes to the new owner.
+		require.NoError(t, err)
+		require.Equal(t, 21, sends)
+		require.Less(t, time.Since(claimed), 10*time.Millisecond)
+	})
+}
+
+// A directory with the wrong prefix sees an empty group. So the error names the prefix.
+func TestDirectory_DoReportsGroupWithoutMembers(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
-		d := f.directory(f.connect())
-		do := func(partition string) error {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			err := d.Do(ctx, partition, onlyTo(""))
-			require.ErrorIs(t, err, ErrNotDelivered)
-			return err
-		}
-		err := do("0")
+		err := f.openDirectory(f.connect()).requireUndelivered("0")
+
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorContains(t, err, `no member has joined under the prefix "/tenure/v1"`)
+	})
+}
 
+// A request cannot be sent to a member that has not set Options.Address.
+func TestDirectory_DoReportsOwnerWithoutAddress(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		d := f.openDirectory(f.connect())
+		f.start("a", idleHandler)
+		d.awaitOwner("0", "a")
+
+		require.ErrorIs(t, d.requireUndelivered("0"), ErrNoAddress)
+	})
+}
+
+// Do does not wait for an owner of a partition that is not in the group's list.
+func TestDirectory_DoReportsUnknownPartition(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		d := f.openDirectory(f.connect())
+		f.start("a", idleHandler)
+		d.awaitOwner("0", "a")
+
+		require.ErrorIs(t, d.requireUndelivered("1"), ErrUnknownPartition)
+	})
+}
+
+// Do waits for an owner of a known partition until its deadline, and then reports what it was waiting for.
+func TestDirectory_DoReportsUnownedPartition(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		// The group's only member has left.
+		d := f.openDirectory(f.connect())
 		a := f.start("a", idleHandler)
-		awaitOwner(t, d, "0", "a")
-		require.ErrorIs(t, do("0"), ErrNoAddress)
-		require.ErrorIs(t, do("1"), ErrUnknownPartition)
-
+		d.awaitOwner("0", "a")
 		a.leave()
-		awaitOwner(t, d, "0", "")
-		err = do("0")
+		d.awaitUnowned("0")
+
+		err := d.requireUndelivered("0")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorContains(t, err, "it has no owner")
+	})
+}
 
-		f.own("0", "b")
-		err = do("0")
+// If the owner rejects a request until the deadline, the error names that owner and its address.
+func TestDirectory_DoReportsRejectingOwner(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		d := f.openDirectory(f.connect())
+		f.putOwner("0", "b")
+
+		err := d.requireUndelivered("0")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorContains(t, err, `"b" at b:80: not the owner`)
+	})
+}
 
+// A closed directory is no longer updated, so it must not go on naming owners.
+func TestDirectory_CloseEndsWaitingCalls(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		f.putOwner("0", "b")
+		d := f.openDirectory(f.connect())
+
+		// The directory is closed while Do is retrying.
 		time.AfterFunc(time.Second/2, d.Close)
-		require.ErrorIs(t, do("0"), tenure.ErrClosed)
-		_, owned := d.Owner("0")
-		require.False(t, owned)
+		require.ErrorIs(t, d.requireUndelivered("0"), tenure.ErrClosed)
+		d.requireUnowned("0")
 	})
 }
 
-func TestDirectory_EtcdRequestsDoNotGrowWithUse(t *testing.T) {
-	simulate(t, 0, func(t *testing.T, f *fleet) {
-		f.own("0", "a")
-		var requests atomic.Int64
-		client := f.connect(func(cfg *clientv3.Config) {
-			cfg.DialOptions = append([]grpc.DialOption{grpc.WithChainUnaryInterceptor(func(
-				ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
-				options ...grpc.CallOption,
-			) error {
-				requests.Add(1)
-				return invoke(ctx, method, request, reply, conn, options...)
-			})}, cfg.DialOptions...)
-		})
-		core, warnings := observer.New(zap.WarnLevel)
-		d, err := OpenDirectory(soon(t), client, f.group, &DirectoryOptions{Logger: zap.New(core)})
-		require.NoError(t, err)
-		defer d.Close()
-		require.EqualValues(t, 1, requests.Swap(0))
-
-		for range 210 {
-			d.Owner("missing")
-			require.NoError(t, d.Do(t.Context(), "0", onlyTo("a")))
-			require.NoError(t, retry.Sleep(t.Context(), 100*time.Millisecond))
-		}
-		require.EqualValues(t, 4, requests.Swap(0), "one check of the watch every 5 s")
-
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		var waiting sync.WaitGroup
-		for _, id := range numbered(20) {
-			waiting.Go(func() { _ = d.Do(ctx, id, onlyTo("")) })
-		}
-		for ctx.Err() == nil {
-			f.own("0", "a")
-			_ = retry.Sleep(ctx, 30*time.Millisecond)
-		}
-		waiting.Wait()
-		require.InDelta(t, 10, requests.Load(), 1, "one each second while calls wait")
-		require.Empty(t, warnings.All(), "a watch that works is not replaced")
-	})
-}
-
-func TestDirectory_CatchesUpAfterCompaction(t *testing.T) {
-	simulate(t, 0, func(t *testing.T, f *fleet) {
-		f.own("0", "a")
-		f.own("1", "a")
-		client, link := f.simulated.Client()
-		d := f.directory(client)
-		link.Refuse()
-		_, err := f.client.Delete(soon(t), f.key("ownership", "1"))
-		require.NoError(t, err)
-		f.own("0", "b")
-		f.own("2", "b")
-		f.simulated.Compact()
-		require.NoError(t, retry.Sleep(t.Context(), 10*time.Second))
-		require.NoError(t, d.Do(soon(t), "1", onlyTo("a")), "without etcd, it keeps its contents")
-
-		link.Heal()
-		healed := time.Now()
-		awaitOwner(t, d, "0", "b")
-		awaitOwner(t, d, "1", "")
-		require.Less(t, time.Since(healed), 5*time.Second)
-	})
-}
-
-func TestDirectory_DetectsSilentWatch(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		within time.Duration
-		change func(t *testing.T, f *fleet, d *Directory)
-	}{
-		"when a request is refused": {3 * time.Second, func(t *testing.T, f *fleet, d *Directory) {
-			f.own("0", "b")
-			require.NoError(t, d.Do(soon(t), "0", onlyTo("b")))
-		}},
-		"when a partition is unknown": {3 * time.Second, func(t *testing.T, f *fleet, d *Directory) {
-			f.put("control", "partitions", `{"partitions":["0","1"]}`)
-			f.own("1", "b")
-			require.ErrorIs(t, d.Do(soon(t), "1", onlyTo("b")), ErrUnknownPartition)
-			awaitOwner(t, d, "1", "b")
-		}},
-		"after a rebalance": {7 * time.Second, func(t *testing.T, f *fleet, d *Directory) {
-			f.put("control", "partitions", `{"partitions":["0","1"]}`)
-			f.start("b", idleHandler)
-			awaitOwner(t, d, "1", "b")
-		}},
-		"without any hint": {70 * time.Second, func(t *testing.T, f *fleet, d *Directory) {
-			f.own("0", "b")
-			awaitOwner(t, d, "0", "b")
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, 2, func(t *testing.T, f *fleet) {
-				f.put("control", "partitions", `{"partitions":["0"]}`)
-				f.own("0", "a")
-				client, link := f.simulated.Client()
-				d := f.directory(client)
-				link.SilenceWatches()
-				began := time.Now()
-				c.change(t, f, d)
-				require.Less(t, time.Since(began), c.within)
-			})
-		})
-	}
-}
-
-// An etcd that is restored without --bump-revision accepts the resumed watch, and sends nothing until it has reached
-// the old revision.
-func TestDirectory_FollowsRestoreToLowerRevision(t *testing.T) {
-	t.Parallel()
-	before, after := etcdtest.Start(t), etcdtest.Start(t)
-	f, restored := newFleet(t, before.Endpoints(), 0), newFleet(t, after.Endpoints(), 0)
-	for _, id := range numbered(10) {
-		f.own(id, "a")
-	}
-	want := restored.own("9", "b")
-	proxy := faultproxy.New(t, before.Node(0).Address())
-	d := f.directory(etcdtest.NewClient(t, []string{proxy.Addr()}, network.FastReconnect))
-
-	proxy.SetTarget(after.Node(0).Address())
-	proxy.Reset()
-	require.NoError(t, d.Do(soon(t), "9", onlyTo("b")))
-	owner, _ := d.Owner("9")
-	require.Equal(t, want, owner)
-	_, owned := d.Owner("0")
-	require.False(t, owned)
-	restored.own("0", "c")
-	awaitOwner(t, d, "0", "c")
-}
-
-func TestDirectory_OpenErrors(t *testing.T) {
-	simulate(t, 0, func(t *testing.T, f *fleet) {
-		_, err := OpenDirectory(soon(t), nil, tenure.NewGroup("chat", "rooms\n"), &DirectoryOptions{Prefix: "/"})
-		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
-		for _, field := range []string{"client", "group", "Prefix"} {
-			require.ErrorContains(t, err, field)
-		}
-		client, link := f.simulated.Client()
-		link.Cut(etcdsim.ToServer)
-		_, err = OpenDirectory(soon(t), client, f.group, &DirectoryOptions{Logger: zap.NewNop()})
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-	})
-}
-
-func TestOptions_RejectsUnusableAddress(t *testing.T) {
-	t.Parallel()
-	client := etcdtest.NewClient(t, etcdtest.Shared())
-	for address, valid := range map[string]bool{
-		"": true, "10.0.3.7:8080": true, "[fd00::7]:80": true, "https://chat-0.chat:8443\n": true, "unix:/run/a": true,
-		":8080": false, "0.0.0.0:8080": false, "[::]:8080": false, "http://:8080": false, "http://0.0.0.0:80/": false,
-		`"a:80"`: false, "a :80": false, "a\xff:80": false, strings.Repeat("a", 257): false,
-	} {
-		_, err := New(client, tenure.NewGroup("chat", "rooms"), Fixed("0"), idleHandler, &Options{Address: address})
-		if valid {
-			require.NoError(t, err, address)
-		} else {
-			require.ErrorContains(t, err, "Options.Address", address)
-		}
-	}
-}
-
+// Close takes less than a second, even if a request to etcd gets no response.
 func TestDirectory_CloseDoesNotWaitForEtcd(t *testing.T) {
 	t.Parallel()
 	for name, disconnect := range etcdsim.Outages() {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 1, func(t *testing.T, f *fleet) {
 				client, link := f.simulated.Client()
-				d := f.directory(client)
+				d := f.openDirectory(client)
 
 				// A request finds no owner, so the directory keeps trying to read the ownership from etcd.
 				disconnect(t, link)
-				require.ErrorIs(t, d.Do(soon(t), "0", onlyTo("a")), ErrNotDelivered)
+				require.ErrorIs(t, d.Do(soon(t), "0", acceptedBy("a")), ErrNotDelivered)
 
 				began := time.Now()
 				d.Close()
@@ -406,4 +266,155 @@ func TestDirectory_CloseDoesNotWaitForEtcd(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One error names every problem, so that the caller can fix them together.
+func TestOpenDirectory_ReportsAllInvalidArguments(t *testing.T) {
+	t.Parallel()
+
+	_, err := OpenDirectory(soon(t), nil, tenure.NewGroup("chat", "rooms\n"), &DirectoryOptions{Prefix: "/"})
+
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	require.ErrorContains(t, err, "client")
+	require.ErrorContains(t, err, "group")
+	require.ErrorContains(t, err, "Prefix")
+}
+
+// OpenDirectory waits for its first read, and does not return a directory that would report no owners.
+func TestOpenDirectory_FailsIfEtcdIsUnreachable(t *testing.T) {
+	simulate(t, 0, func(t *testing.T, f *fleet) {
+		client, link := f.simulated.Client()
+		link.Cut(etcdsim.ToServer)
+
+		_, err := OpenDirectory(soon(t), client, f.group, &DirectoryOptions{Logger: zap.NewNop()})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	})
+}
+
+// Other processes must be able to dial a member's address. A listen address would lead each of them to itself.
+func TestOptions_RejectsUnusableAddress(t *testing.T) {
+	t.Parallel()
+	client := etcdtest.NewClient(t, etcdtest.Shared())
+	validate := func(address string) error {
+		_, err := New(client, tenure.NewGroup("chat", "rooms"), Fixed("0"), idleHandler, &Options{Address: address})
+		return err
+	}
+
+	for _, usable := range []string{"", "10.0.3.7:8080", "[fd00::7]:80", "https://chat-0.chat:8443\n", "unix:/run/a"} {
+		require.NoError(t, validate(usable), usable)
+	}
+
+	for _, listen := range []string{":8080", "0.0.0.0:8080", "[::]:8080", "http://:8080", "http://0.0.0.0:80/"} {
+		require.ErrorContains(t, validate(listen), "Options.Address", listen)
+	}
+
+	for _, malformed := range []string{`"a:80"`, "a :80", "a\xff:80", strings.Repeat("a", 257)} {
+		require.ErrorContains(t, validate(malformed), "Options.Address", malformed)
+	}
+}
+
+func withAddress(o *Options) { o.Address = o.OwnerID + ":80" }
+
+// acceptedBy returns a function for Do whose requests every owner but one rejects.
+func acceptedBy(id string) func(context.Context, Owner) error {
+	return func(_ context.Context, owner Owner) error {
+		if owner.ID != id {
+			return ErrNotOwner
+		}
+
+		return nil
+	}
+}
+
+// alwaysRejected is a function for Do whose requests every owner rejects.
+func alwaysRejected(context.Context, Owner) error { return ErrNotOwner }
+
+// putOwner puts the ownership of a fictitious owner, and returns what a directory should report.
+func (f *fleet) putOwner(partition, id string) Owner {
+	f.t.Helper()
+	granted, err := f.client.Grant(soon(f.t), 3600)
+	require.NoError(f.t, err)
+
+	address := id + ":80"
+	value := record.EncodeOwnership(tenure.Ownership{OwnerID: id, Address: address}, "")
+	revision := f.put("ownership", partition, string(value), clientv3.WithLease(granted.ID))
+
+	return Owner{ID: id, Address: address, FencingToken: revision}
+}
+
+// testDirectory is a directory that is closed when its test ends.
+type testDirectory struct {
+	*Directory
+
+	t *testing.T
+}
+
+func (f *fleet) openDirectory(client *clientv3.Client) testDirectory {
+	f.t.Helper()
+	return f.openDirectoryWithLog(client, zaptest.NewLogger(f.t, zaptest.Level(zap.WarnLevel)))
+}
+
+func (f *fleet) openDirectoryWithLog(client *clientv3.Client, log *zap.Logger) testDirectory {
+	f.t.Helper()
+	d, err := OpenDirectory(soon(f.t), client, f.group, &DirectoryOptions{Logger: log})
+	require.NoError(f.t, err)
+	f.t.Cleanup(d.Close)
+
+	return testDirectory{Directory: d, t: f.t}
+}
+
+func (d testDirectory) requireOwner(partition string, want Owner) {
+	d.t.Helper()
+	owner, isOwned := d.Owner(partition)
+	require.True(d.t, isOwned, "partition %q", partition)
+	require.Equal(d.t, want, owner, "partition %q", partition)
+}
+
+func (d testDirectory) requireUnowned(partition string) {
+	d.t.Helper()
+	owner, isOwned := d.Owner(partition)
+	require.False(d.t, isOwned, "partition %q", partition)
+	require.Zero(d.t, owner, "partition %q", partition)
+}
+
+// awaitOwner waits until the directory names an owner. Unlike Do, it does not make the directory suspect its watch.
+func (d testDirectory) awaitOwner(partition, id string) {
+	d.t.Helper()
+	timeout := time.After(2 * testTimeout)
+
+	for {
+		changed := d.owners.Lookup(partition).Changed
+		if owner, _ := d.Owner(partition); owner.ID == id {
+			return
+		}
+
+		select {
+		case <-changed:
+		case <-timeout:
+			d.t.Fatalf("the directory does not name %q as the owner of %s", id, partition)
+		}
+	}
+}
+
+func (d testDirectory) awaitUnowned(partition string) {
+	d.t.Helper()
+	d.awaitOwner(partition, "")
+}
+
+// doWithin calls Do with a timeout.
+func (d testDirectory) doWithin(limit time.Duration, partition string, send func(context.Context, Owner) error) error {
+	ctx, cancel := context.WithTimeout(d.t.Context(), limit)
+	defer cancel()
+
+	return d.Do(ctx, partition, send)
+}
+
+// requireUndelivered sends a request that no owner accepts, for up to a second. It requires that Do reports it as not
+// delivered, and returns that error.
+func (d testDirectory) requireUndelivered(partition string) error {
+	d.t.Helper()
+	err := d.doWithin(time.Second, partition, alwaysRejected)
+	require.ErrorIs(d.t, err, ErrNotDelivered)
+
+	return err
 }

@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
+// A member keeps nothing about a finished part, even if its handler has failed once. Otherwise its memory would grow
+// with each part of a long job.
 func TestMember_ForgetsFinishedParts(t *testing.T) {
-	run(t, 4, func(t *testing.T, f *fleet) {
+	run(t, 4, func(_ *testing.T, f *fleet) {
+		// The member works for a job, and the first run of part 1 fails.
 		var hasFailed atomic.Bool
 		m := f.make("a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
 			if p.ID() == "1" && !hasFailed.Swap(true) {
@@ -23,21 +24,23 @@ func TestMember_ForgetsFinishedParts(t *testing.T) {
 		m.options.Driver.Exhausted = func(context.Context, *groups.Store) (bool, error) { return false, nil }
 		m.run()
 		f.awaitOwned("a", 4)
-		require.Eventually(t, func() bool {
-			var hasRecovered bool
+
+		// The second run makes no progress, so it counts as working only after the longest restart delay.
+		<-time.After(m.timing.restartLast)
+		f.pollUntil("part 1 has failed and recovered", func() (hasRecovered bool) {
 			m.inLoop(func(rc *reconciler) { hasRecovered = rc.failing.latest != nil && len(rc.failing.slots) == 0 })
 			return hasRecovered
-		}, 10*time.Minute, 100*time.Millisecond)
+		})
 
-		for done, id := range f.ids[:3] {
+		// Three parts are finished, one after the other.
+		for i, id := range []string{"0", "1", "2"} {
 			f.put("control", "finished/"+id, `{}`)
-			f.awaitOwned("a", 3-done)
+			f.awaitOwned("a", 3-i)
 		}
 
-		require.Eventually(t, func() bool {
-			var isKnown bool
-			m.inLoop(func(rc *reconciler) { isKnown = rc.slots.byID["0"] != nil || rc.slots.byID["1"] != nil })
-			return !isKnown
-		}, testTimeout, 10*time.Millisecond)
+		f.pollUntil("the member has forgotten the first two", func() (isForgotten bool) {
+			m.inLoop(func(rc *reconciler) { isForgotten = rc.slots.byID["0"] == nil && rc.slots.byID["1"] == nil })
+			return isForgotten
+		})
 	})
 }

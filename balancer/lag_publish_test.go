@@ -2,7 +2,6 @@ package balancer
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"sync/atomic"
 	"testing"
@@ -15,21 +14,10 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// withLag makes Lag return the current value of lag. While that is negative, Lag hangs.
-func withLag(lag *atomic.Int64) func(*Options) {
-	return func(o *Options) {
-		o.Lag = func(ctx context.Context, _ string, _ tenure.Position) (int64, error) {
-			if lag.Load() < 0 {
-				<-ctx.Done()
-			}
-			return lag.Load(), ctx.Err()
-		}
-	}
-}
-
+// A member measures the lags every 30 s, but writes them only if they have changed.
 func TestPublishLags_WritesNothingAtRest(t *testing.T) {
 	simulate(t, 20, func(t *testing.T, f *fleet) {
-		f.start("a", idleHandler, withLag(new(atomic.Int64)))
+		f.start("a", idleHandler, withConstantLag(0))
 		<-time.After(2 * time.Minute)
 		before := f.mirror.Snapshot()
 		require.Len(t, before.Lags(), 20)
@@ -39,53 +27,55 @@ func TestPublishLags_WritesNothingAtRest(t *testing.T) {
 	})
 }
 
+// A handler that keeps failing spends most of its time waiting for a restart. Its lag is published then too.
 func TestPublishLags_FollowsFailingHandler(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
-		var lag atomic.Int64
-		f.start("a", func(context.Context, *Partition) error { return errors.New("no database") }, withLag(&lag))
+		var broker lagBroker
+		f.start("a", brokenHandler, broker.install)
 
-		for want := range int64(10) {
-			lag.Store(want)
+		// The lag grows, and each figure is published within one interval.
+		for lag := range int64(10) {
+			broker.lag.Store(lag)
 			<-time.After(35 * time.Second)
-			require.Equal(t, map[string]*int64{"0": &want}, f.mirror.Snapshot().Lags())
+			require.Equal(t, map[string]*int64{"0": &lag}, f.mirror.Snapshot().Lags())
 		}
 	})
 }
 
+// A lag that cannot be measured is omitted. An earlier figure would hide a growing backlog.
 func TestPublishLags_WithdrawsFiguresWhileLagHangs(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
-		var lag atomic.Int64
-		f.start("a", idleHandler, withLag(&lag))
+		var broker lagBroker
+		f.start("a", idleHandler, broker.install)
 		<-time.After(time.Minute)
 		require.Len(t, f.mirror.Snapshot().Lags(), 1)
 
-		lag.Store(-1)
+		// The next call begins within 30 s, and is canceled after another 30 s.
+		broker.isUnresponsive.Store(true)
 		<-time.After(65 * time.Second)
 		require.Empty(t, f.mirror.Snapshot().Lags())
 	})
 }
 
+// A figure counts only for the ownership under which it was measured.
 func TestPublishLags_FigureEndsWithItsOwnership(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
-		f.start("a", idleHandler, withLag(new(atomic.Int64)))
+		f.start("a", idleHandler, withConstantLag(0))
 		f.await("the lags are published", func(s *groups.Snapshot) bool { return len(s.Lags()) == 2 })
 
-		// The member's record still has both figures when one partition has moved.
+		// One partition moves. The member's record still has both figures, but only one counts.
 		f.start("b", idleHandler)
-		moved := *f.awaitBalanced(2)
+		moved := f.awaitBalanced(2)
 		require.Len(t, moved.LagReports["a"].Lags, 2)
 		require.Len(t, moved.Lags(), 1)
 
-		// Nor would the figure count if the partition had come back.
-		moved.Ownerships = maps.Clone(moved.Ownerships)
-		for id, o := range moved.Ownerships {
-			o.OwnerID = "a"
-			moved.Ownerships[id] = o
-		}
-		require.Len(t, moved.Lags(), 1)
+		// Nor would the other one count if the later claim had been the same member's.
+		require.Len(t, asIfAllOwnedBy("a", moved).Lags(), 1)
 	})
 }
 
+// Calls of Lag are canceled only once none has succeeded for 30 s. With one deadline for all, a member with many
+// partitions and a slow broker would never measure them all.
 func TestPublishLags_CoversAllPartitionsIfLagIsSlow(t *testing.T) {
 	simulate(t, 40, func(t *testing.T, f *fleet) {
 		// Eight calls at a time take 35 s for all partitions.
@@ -98,4 +88,38 @@ func TestPublishLags_CoversAllPartitionsIfLagIsSlow(t *testing.T) {
 		<-time.After(5 * time.Minute)
 		require.Len(t, f.mirror.Snapshot().Lags(), 40)
 	})
+}
+
+func withConstantLag(lag int64) func(*Options) {
+	return func(o *Options) {
+		o.Lag = func(context.Context, string, tenure.Position) (int64, error) { return lag, nil }
+	}
+}
+
+// lagBroker responds to calls of Options.Lag. While it is unresponsive, they block until they are canceled.
+type lagBroker struct {
+	lag            atomic.Int64
+	isUnresponsive atomic.Bool
+}
+
+func (b *lagBroker) install(o *Options) {
+	o.Lag = func(ctx context.Context, _ string, _ tenure.Position) (int64, error) {
+		if b.isUnresponsive.Load() {
+			<-ctx.Done()
+		}
+
+		return b.lag.Load(), ctx.Err()
+	}
+}
+
+// asIfAllOwnedBy returns a copy of a snapshot in which one member has made all the claims.
+func asIfAllOwnedBy(owner string, s *groups.Snapshot) *groups.Snapshot {
+	changed := *s
+	changed.Ownerships = maps.Clone(s.Ownerships)
+	for id, ownership := range s.Ownerships {
+		ownership.OwnerID = owner
+		changed.Ownerships[id] = ownership
+	}
+
+	return &changed
 }

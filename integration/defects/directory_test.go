@@ -8,7 +8,7 @@ func directories() []Defect {
 	return []Defect{
 		{"A directory trusts a silent watch", []build.Edit{
 			edit(groups, "owners_verify.go", `o.store.Session.Resync(errSilent)`, `_ = errSilent`),
-		}, Finder{"balancer", "TestDirectory_DetectsSilentWatch"}},
+		}, Finder{"balancer", "TestDirectory_DetectsSilentWatchWhenRequestIsRejected"}},
 		{"A directory keeps owners that a new listing lacks", []build.Edit{
 			edit(groups, "owners.go", `o.owners = make(map[string]Owner, len(kvs))
 		o.listed = nil`,

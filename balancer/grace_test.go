@@ -1,0 +1,235 @@
+package balancer
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// A member that restarts with the same owner ID within its grace gets its partitions back, without a rebalance.
+func TestGrace_ReservesPartitionsForRestart(t *testing.T) {
+	runOnSharedEtcd(t, 4, func(t *testing.T, f *fleet) {
+		const grace = 3 * time.Second
+		f.ttl = 10 * time.Second // Events repeat if a lease is renewed late.
+		events := newLedger(t)
+		a := f.start("a", events.handler("a"), graceOf(grace))
+		f.start("b", events.handler("b"), graceOf(grace))
+		before := f.awaitBalanced(2)
+		events.awaitAll(f.ids)
+
+		// One member leaves, and its partitions stay unowned.
+		a.leave()
+		require.NoError(t, a.err)
+		left := time.Now()
+		require.Equal(t, 2, owners(f.awaitOwned("a", 0))["b"])
+
+		// It returns, and gets the same partitions.
+		f.start("a", events.handler("a"), graceOf(grace))
+		after := f.awaitBalanced(2)
+		f.requireWithin(left, f.ttl+grace)
+		require.Equal(t, sortedPartitionsOf(before, "a"), sortedPartitionsOf(after, "a"))
+
+		// The other member has not even had to claim its own again.
+		for _, id := range sortedPartitionsOf(before, "b") {
+			require.Equal(t, before.Ownerships[id], after.Ownerships[id])
+		}
+
+		events.awaitAll(f.ids)
+		events.requireOnce()
+	})
+}
+
+// The partitions of a member that does not return go to other members, but not before its grace is over.
+func TestGrace_EndsIfMemberDoesNotReturn(t *testing.T) {
+	runOnSharedEtcd(t, 4, func(t *testing.T, f *fleet) {
+		const grace = 3 * time.Second
+		f.ttl = 10 * time.Second // Events repeat if a lease is renewed late.
+		events := newLedger(t)
+		a := f.start("a", events.handler("a"), graceOf(grace))
+		f.start("b", events.handler("b"), graceOf(grace))
+		f.awaitBalanced(2)
+		events.awaitAll(f.ids)
+
+		// One member leaves for good. The lease of its grace record lasts for the TTL plus the grace.
+		a.leave()
+		left := time.Now()
+		f.awaitOwned("b", 4)
+		require.GreaterOrEqual(t, time.Since(left), grace)
+		f.requireWithin(left, f.ttl+grace+2*time.Second)
+
+		// The other member continues where it has stopped.
+		events.awaitAll(f.ids)
+		events.requireOnce()
+	})
+}
+
+// Partitions that a member releases before it leaves are not reserved by its grace, no matter how quickly it releases
+// them.
+func TestGrace_DoesNotReserveReleasedPartitions(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		a := f.start("a", idleHandler, graceOf(time.Hour))
+		f.awaitBalanced(1)
+		f.start("b", idleHandler)
+		f.start("c", idleHandler)
+		partition := sortedPartitionsOf(f.awaitBalanced(3), "a")[0]
+
+		// The member with the grace hands a partition over, and then leaves.
+		f.pinTo("b", partition)
+		f.awaitPartitionOwner(partition, "b")
+		f.await("the partition is no longer assigned to a", func(s *groups.Snapshot) bool {
+			return !slices.Contains(s.Assignments["a"].Partitions, partition)
+		})
+		a.leave()
+		require.NoError(t, a.err)
+
+		// The partition can move again, long before the grace is over.
+		f.pinTo("c", partition)
+		f.awaitPartitionOwner(partition, "c")
+	})
+}
+
+// A member that leaves with a grace deletes its record before it drains. A process that takes over its owner ID must
+// still wait for its partitions, or two handlers would run and the last mark would be lost.
+func TestGrace_ReplacementWaitsForDrain(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		const grace = 20 * time.Second
+		f.ttl = longTTL
+
+		// The first process needs two seconds to finish event 7.
+		var isWorking atomic.Bool
+		began := make(chan struct{})
+		first := f.start("a", func(ctx context.Context, p *Partition) error {
+			isWorking.Store(true)
+			defer isWorking.Store(false)
+			close(began)
+
+			<-ctx.Done()
+			select {
+			case <-p.Owned().Done():
+			case <-time.After(2 * time.Second):
+			}
+
+			p.Mark(tenure.At(7))
+			return nil
+		}, graceOf(grace))
+		<-began
+
+		// It starts to leave, which frees its owner ID.
+		first.end()
+		f.awaitMemberRecords(0)
+
+		// The handler of its replacement starts only after the drain, from the last mark.
+		resumed := make(chan tenure.Position, 10)
+		f.start("a", func(ctx context.Context, p *Partition) error {
+			assert.False(t, isWorking.Load(), "the first handler is still running")
+			resumed <- p.Position()
+			return idleHandler(ctx, p)
+		}, graceOf(grace))
+		require.Equal(t, tenure.At(7), <-resumed)
+
+		<-first.done
+		require.NoError(t, first.err)
+	})
+}
+
+// An outage while a member joins can outlast the lease that etcd has just granted for its grace. The member then asks
+// for another one.
+func TestGrace_LeaseExpiresWhileJoining(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		// The lease is gone just before the first put of the grace record arrives.
+		var wasRevoked atomic.Bool
+		client := f.connect(beforeEachRequest(func(request any) error {
+			put := findPut(request, f.key("grace", "a"))
+			if put != nil && !wasRevoked.Swap(true) {
+				_, err := f.client.Revoke(soon(t), clientv3.LeaseID(put.Lease))
+				assert.NoError(t, err)
+			}
+			return nil
+		}))
+		f.makeWith(client, "a", Fixed(f.ids...), idleHandler, graceOf(5*time.Second)).run()
+
+		// The member joins anyway, and has its grace.
+		f.awaitBalanced(1)
+		f.await("the member has a grace", func(s *groups.Snapshot) bool { return s.Graces["a"] })
+		require.True(t, wasRevoked.Load())
+	})
+}
+
+// The grace record belongs to the process that has the owner ID now. A former one must not replace or delete it.
+func TestGrace_IsNotChangedByReplacedMember(t *testing.T) {
+	runReal(t, 4, func(t *testing.T, f *fleet) {
+		const grace = 2 * time.Second
+		proxy := faultproxy.New(t, etcdtest.Shared()[0])
+		first := f.makeWith(via(t, proxy), "a", Fixed(f.ids...), idleHandler, graceOf(grace))
+		first.run()
+		f.awaitBalanced(1)
+
+		// The member is disconnected until both its leases have expired.
+		proxy.Silence()
+		f.await("the leases have expired", func(s *groups.Snapshot) bool {
+			return len(s.Members)+len(s.Ownerships)+len(s.Graces) == 0
+		})
+
+		// Another process takes over its owner ID.
+		f.start("a", idleHandler, graceOf(grace))
+		f.awaitBalanced(1)
+		before := f.existingRecord("grace", "a")
+
+		// The first one reconnects, and ends because it was replaced.
+		proxy.Heal(faultproxy.DropHeld)
+		<-first.done
+		require.Error(t, first.err)
+		require.Equal(t, before.Lease, f.existingRecord("grace", "a").Lease)
+	})
+}
+
+// A renewal of the grace's lease that gets no response does not end the renewals.
+func TestGrace_SurvivesUnresponsiveEtcd(t *testing.T) {
+	runReal(t, 4, func(t *testing.T, f *fleet) {
+		const graceSeconds = 18
+		proxy := faultproxy.New(t, etcdtest.Shared()[0])
+		f.makeWith(via(t, proxy), "a", Fixed(f.ids...), idleHandler, graceOf(graceSeconds*time.Second)).run()
+		f.awaitBalanced(1)
+
+		// etcd does not respond for longer than the member's lease lasts, but not for as long as the grace's does.
+		proxy.Silence()
+		f.awaitMemberRecords(0)
+		<-time.After(4 * time.Second)
+		proxy.Heal(faultproxy.DropHeld)
+
+		// The record stays, and its lease covers a whole grace again.
+		f.pollUntil("the lease of the grace is renewed", func() bool {
+			lease, err := f.client.TimeToLive(soon(t), clientv3.LeaseID(f.existingRecord("grace", "a").Lease))
+			require.NoError(t, err)
+			return lease.TTL >= graceSeconds
+		})
+	})
+}
+
+func graceOf(grace time.Duration) func(*Options) {
+	return func(o *Options) { o.Grace = grace }
+}
+
+// findPut returns the put of a key if the request is a transaction that has one, and otherwise nil.
+func findPut(request any, key string) *pb.PutRequest {
+	txn, _ := request.(*pb.TxnRequest)
+	for _, op := range txn.GetSuccess() {
+		if put := op.GetRequestPut(); string(put.GetKey()) == key {
+			return put
+		}
+	}
+
+	return nil
+}
