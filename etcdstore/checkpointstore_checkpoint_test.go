@@ -1,0 +1,141 @@
+package etcdstore_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
+	"github.com/tenure-go/tenure/integration/testkit/processtest"
+)
+
+// A reset causes only one conflict. If an invalid checkpoint used it up, the reader's next one would undo the reset.
+func TestUpdateCheckpoint_ValidatesBeforeFence(t *testing.T) {
+	t.Parallel()
+	a := startProcessor(t, etcdtest.Shared(), "a")
+	tool := processtest.Start(t, etcdtest.Shared(), nil).Store
+	owned := a.claim()
+	a.checkpoint(10)
+
+	// A tool resets the checkpoint, and the store sees that with the next renewal.
+	require.NoError(t, tool.SetCheckpoint(harness.Context(t), a.checkpointAt(tenure.At(5))))
+	a.renew(owned)
+
+	// The program passes a checkpoint without a position.
+	err := a.UpdateCheckpoint(harness.Context(t), a.checkpointAt(tenure.Position{}))
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+
+	// The reader still learns of the reset.
+	require.ErrorIs(t, a.tryCheckpoint(11), tenure.ErrCheckpointConflict)
+	a.requireCheckpoint(5)
+}
+
+// A record without an owner fences only former owners, to which it shows that there has been a successor.
+func TestUpdateCheckpoint_RelinquishedPartition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		former := f.start("former")
+		successor := f.start("successor")
+		service := f.start("service")
+
+		// The successor steals the partition and relinquishes it. Its process keeps running, so the record stays.
+		stolen := successor.steal(former.claim())
+		successor.relinquish(stolen)
+
+		// The owner before it stays fenced.
+		require.ErrorIs(t, former.tryCheckpoint(7), tenure.ErrOwnershipLost)
+
+		// A process that has never owned the partition may set its position.
+		service.checkpoint(8)
+		service.requireCheckpoint(8)
+	})
+}
+
+// etcdctl make-mirror copies an ownership without its lease. Such a record never expires, so it must fence nothing.
+func TestUpdateCheckpoint_OwnershipWithoutLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a := f.start("a")
+		service := f.start("service")
+		a.claim()
+
+		// A put without a lease detaches the record from its lease.
+		found, err := a.process.Client.Get(t.Context(), a.ownershipKey())
+		require.NoError(t, err)
+		_, err = a.process.Client.Put(t.Context(), a.ownershipKey(), string(found.Kvs[0].Value))
+		require.NoError(t, err)
+
+		// The partition is unowned, so any process may set its position.
+		require.Empty(t, service.listOwnership()[0].OwnerID)
+		service.checkpoint(7)
+	})
+}
+
+// A long-lived service that never claims may replace a checkpoint that it has just listed, in either direction.
+func TestUpdateCheckpoint_ReplacesListedCheckpointWithoutClaim(t *testing.T) {
+	t.Parallel()
+	for name, replacement := range map[string]int64{"back": 50, "forward": 101} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				f := newFleet(t)
+				service := f.start("service")
+				consumer := f.start("consumer")
+
+				// The service sets a start position.
+				service.listCheckpoints()
+				service.checkpoint(5)
+
+				// A consumer comes and goes.
+				owned := consumer.claim()
+				consumer.checkpoint(100)
+				consumer.release(owned)
+
+				// The service has seen what it replaces.
+				service.listCheckpoints()
+				service.checkpoint(replacement)
+			})
+		})
+	}
+}
+
+// A restore can bring back an earlier record of the same owner. If the store kept it like a late renewal, nothing would
+// renew or delete it.
+func TestUpdateCheckpoint_RestoredRecordIsNoRenewal(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a := f.start("a")
+
+		// etcd is restored to a snapshot from before the latest renewal.
+		first := a.claim()
+		snapshot := f.etcd.Snapshot()
+		a.renew(first)
+		f.etcd.Restore(snapshot)
+
+		// The next checkpoint finds the earlier record, and the ownership ends.
+		require.ErrorIs(t, a.tryCheckpoint(1), tenure.ErrOwnershipLost)
+
+		// The store deletes the record, so that it blocks no other owner.
+		pass(time.Minute)
+		require.Empty(t, a.listOwnership())
+	})
+}
+
+// The gateway's two reads of a single checkpoint validate their arguments, as the four calls do.
+func TestReadCheckpoint_RejectsEmptyPartitionID(t *testing.T) {
+	t.Parallel()
+	a := startProcessor(t, etcdtest.Shared(), "a")
+
+	_, _, err := a.ReadCheckpoint(harness.Context(t), a.group, "")
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+
+	_, _, err = a.PeekCheckpoint(harness.Context(t), a.group, "")
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+}
