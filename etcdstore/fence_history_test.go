@@ -22,6 +22,31 @@ import (
 	"github.com/tenure-go/tenure/internal/sdkstore"
 )
 
+// Three processes claim, list and write one partition in a random order, and leave old readers open. Meanwhile, an
+// operator resets the checkpoint, recreates the hub and restores etcd. The rules of [world] hold after each step.
+//
+// The seeds are fixed, and "make soak" plays more of them. Some rules are put to the test by only one history in
+// hundreds, so each also needs a scenario in fence_floor_test.go or fence_reset_test.go.
+func TestFence_RandomHistories(t *testing.T) {
+	t.Parallel()
+
+	const historiesPerTrial = 50
+	for i := range historiesPerTrial * testkit.SoakTrials(t, 6) {
+		seed := uint64(i)
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, seed)
+
+			// Every third history has no resets, restores, new hubs or rewinds, so that rule 4 applies throughout.
+			disrupts := seed%3 != 0
+			for range 60 {
+				w.step(disrupts)
+			}
+
+			w.requireProgress()
+		})
+	}
+}
+
 // world plays a random history of one partition. It is the model: it knows what the store cannot, namely which reader
 // writes each checkpoint, and where and when that reader started. It checks these rules:
 //
@@ -42,9 +67,9 @@ type world struct {
 	ctx    context.Context
 	random *rand.Rand
 	etcd   *etcdsim.Etcd
-	tool   *etcdstore.Store
+	tool   *etcdstore.Store // the operator's, through which the model also reads the records
 	group  tenure.Group
-	log    []string
+	log    []string // printed if the history fails
 
 	processes []*process
 	hub       string
@@ -62,10 +87,10 @@ type process struct {
 	etcdstore.Inspected
 
 	name    string
-	on      func(*etcdstore.Store, sdkstore.Options) etcdstore.Inspected
+	wrap    func(*etcdstore.Store, sdkstore.Options) etcdstore.Inspected
 	options sdkstore.Options
-	lease   *etcdstore.Store
-	readers []*openReader // the last one is the latest
+	store   *etcdstore.Store // below the checkpoint store
+	readers []*openReader    // the last one is the latest
 
 	hasClaimed bool // since the store started
 
@@ -90,29 +115,6 @@ type openReader struct {
 	startedBelow bool // it has started before the listed checkpoint, and no other process has written since
 }
 
-func TestFence_RandomHistories(t *testing.T) {
-	t.Parallel()
-
-	const historiesPerTrial = 50
-	for i := range historiesPerTrial * testkit.SoakTrials(t, 6) {
-		seed := uint64(i)
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, seed)
-			t.Cleanup(func() {
-				if t.Failed() {
-					t.Logf("seed %d:\n%s", seed, strings.Join(w.log, "\n"))
-				}
-			})
-
-			// Every third history has no resets, restores, new hubs or rewinds, so that rule 4 applies throughout.
-			for range 60 {
-				w.step(seed%3 != 0)
-			}
-			w.requireProgress()
-		})
-	}
-}
-
 func newWorld(t *testing.T, seed uint64) *world {
 	t.Helper()
 	w := &world{
@@ -124,22 +126,29 @@ func newWorld(t *testing.T, seed uint64) *world {
 		hub:      "hub 0",
 		handover: make(map[*process]tenure.Position),
 	}
-	w.tool = w.open()
+	w.tool = w.openStore()
 
+	// A Go program with the library, a child process of the gateway, and a program with the gateway as its sidecar.
 	for _, p := range []*process{
-		{name: "library", on: etcdstore.On},
-		{name: "child", on: etcdstore.OnAsGateway},
-		{name: "sidecar", on: etcdstore.OnAsGateway, options: sdkstore.Options{UnknownReaders: true}},
+		{name: "library", wrap: etcdstore.On},
+		{name: "child", wrap: etcdstore.OnAsGateway},
+		{name: "sidecar", wrap: etcdstore.OnAsGateway, options: sdkstore.Options{UnknownReaders: true}},
 	} {
 		p.options.Generation = func(context.Context, tenure.Group) string { return w.hub }
 		w.start(p)
 		w.processes = append(w.processes, p)
 	}
 
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("seed %d:\n%s", seed, strings.Join(w.log, "\n"))
+		}
+	})
+
 	return w
 }
 
-func (w *world) open() *etcdstore.Store {
+func (w *world) openStore() *etcdstore.Store {
 	client, _ := w.etcd.Client()
 	store, err := etcdstore.New(w.ctx, client, &etcdstore.Options{Logger: zap.NewNop(), Clock: testkit.Clock()})
 	require.NoError(w, err)
@@ -148,19 +157,21 @@ func (w *world) open() *etcdstore.Store {
 	return store
 }
 
+// start gives a process a new store, which knows nothing of its past.
 func (w *world) start(p *process) {
-	p.lease = w.open()
+	p.store = w.openStore()
+	p.Inspected = p.wrap(p.store, p.options)
+
 	p.lastWriter = nil
 	p.suspect = nil
 	p.hasClaimed = false
-	p.Inspected = p.on(p.lease, p.options)
 }
 
 func (w *world) notef(format string, values ...any) {
 	w.log = append(w.log, fmt.Sprintf(format, values...))
 }
 
-// step does one random thing.
+// step lets a random process, or the operator, do one thing. If its condition is false, a later case is chosen.
 func (w *world) step(disrupts bool) {
 	p := w.processes[w.random.IntN(len(w.processes))]
 
@@ -180,9 +191,7 @@ func (w *world) step(disrupts bool) {
 		w.relinquish(p)
 
 	case n < 26:
-		w.notef("%s releases", p.name)
-		_, err := p.Release(w.ctx, p.Owned()...)
-		require.NoError(w, err)
+		w.release(p)
 
 	case n < 34:
 		w.notef("%s lists for another purpose", p.name)
@@ -193,37 +202,22 @@ func (w *world) step(disrupts bool) {
 		w.openReader(p)
 
 	case n < 39 && p.options.UnknownReaders:
-		w.notef("%s restarts under its readers", p.name)
-		require.NoError(w, p.lease.Close(w.ctx))
-		w.start(p)
-
-		for _, r := range p.readers {
-			r.isCurrent = false
-		}
+		w.restartSidecar(p)
 
 	case n < 42 && disrupts:
 		w.reset(tenure.At(w.random.Int64N(30)).WithGeneration(w.hub))
 
 	case n < 44 && disrupts:
-		w.beginEpoch()
-		w.hub = fmt.Sprint("hub ", w.epoch)
-		w.notef("the hub is recreated")
+		w.recreateHub()
 
 	case n < 46 && disrupts:
-		w.notef("an operator takes a snapshot")
-		w.snapshot = new(w.etcd.Snapshot())
+		w.takeSnapshot()
 
 	case n < 49 && w.snapshot != nil:
 		w.restore()
 
 	case len(p.readers) > 0:
-		r := p.readers[w.random.IntN(len(p.readers))]
-		isRejected := !w.checkpoint(p, r, 1+w.random.Int64N(4))
-
-		// Some programs ignore a rejection.
-		if isRejected && w.random.IntN(3) > 0 {
-			p.readers = slices.DeleteFunc(p.readers, func(other *openReader) bool { return other == r })
-		}
+		w.advanceAnyReader(p)
 	}
 }
 
@@ -258,6 +252,7 @@ func (w *world) next() int64 {
 	return 0
 }
 
+// claim claims, renews or steals the partition with its current ETag.
 func (w *world) claim(p *process) {
 	w.notef("%s claims", p.name)
 
@@ -290,6 +285,37 @@ func (w *world) relinquish(p *process) {
 	require.NoError(w, err)
 }
 
+// release deletes the record, if the process owns the partition.
+func (w *world) release(p *process) {
+	w.notef("%s releases", p.name)
+
+	_, err := p.Release(w.ctx, p.Owned()...)
+	require.NoError(w, err)
+}
+
+// restartSidecar replaces the store of a process whose readers stay open.
+func (w *world) restartSidecar(p *process) {
+	w.notef("%s restarts under its readers", p.name)
+	require.NoError(w, p.store.Close(w.ctx))
+	w.start(p)
+
+	// The new store cannot tell them from leftover ones, so rule 4 no longer protects them.
+	for _, r := range p.readers {
+		r.isCurrent = false
+	}
+}
+
+func (w *world) recreateHub() {
+	w.beginEpoch()
+	w.hub = fmt.Sprint("hub ", w.epoch)
+	w.notef("the hub is recreated")
+}
+
+func (w *world) takeSnapshot() {
+	w.notef("an operator takes a snapshot")
+	w.snapshot = new(w.etcd.Snapshot())
+}
+
 // restore restores etcd from the snapshot. The processes keep running.
 func (w *world) restore() {
 	w.notef("etcd is restored")
@@ -307,11 +333,12 @@ func (w *world) restore() {
 	}
 }
 
-// list returns the event after which a reader starts.
+// list lists the checkpoints, and returns the event after which a reader starts.
 func (w *world) list(p *process) int64 {
 	listed, err := p.ListCheckpoints(w.ctx, w.group)
 	require.NoError(w, err)
 
+	// Several listings after the same rejection count as one.
 	if n := len(p.rejected); n > 0 && !slices.Contains(p.listedAt, n) {
 		p.listedAt = append(p.listedAt, n)
 	}
@@ -381,8 +408,10 @@ func (w *world) supersede(by *openReader) {
 	}
 }
 
+// isUndisturbed reports whether the checkpoint has only moved forward, within one hub.
 func (w *world) isUndisturbed() bool { return w.epoch == 0 && !w.wentBack }
 
+// beginEpoch notes a reset or a new hub. From here on, rule 3 applies to the reader that last wrote for each process.
 func (w *world) beginEpoch() {
 	w.epoch++
 	for _, p := range w.processes {
@@ -401,18 +430,28 @@ func (w *world) reset(to tenure.Position) {
 	clear(w.handover)
 }
 
+// advanceAnyReader lets one of a process's readers, which may be a leftover one, write a checkpoint.
+func (w *world) advanceAnyReader(p *process) {
+	r := p.readers[w.random.IntN(len(p.readers))]
+	isRejected := !w.checkpoint(p, r, 1+w.random.Int64N(4))
+
+	// The program closes a rejected reader, but in one case of three it ignores the rejection.
+	if isRejected && w.random.IntN(3) > 0 {
+		p.readers = slices.DeleteFunc(p.readers, func(other *openReader) bool { return other == r })
+	}
+}
+
 // checkpoint lets a reader handle some events and write a checkpoint, and reports whether the store accepts it.
 func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 	owner := w.owner().OwnerID
-	next := w.next()
+	nextBefore := w.next()
 
 	r.at += events
 	err := p.UpdateCheckpoint(w.ctx, tenure.Checkpoint{Group: w.group, PartitionID: "0", Position: tenure.At(r.at)})
 	w.notef("%s writes %d of %s, from a reader of epoch %d in epoch %d: %v", p.name, r.at, r.hub, r.epoch, w.epoch, err)
 
 	if err != nil {
-		require.True(w, errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict), err)
-		require.False(w, owner == p.name && r.isCurrent && !r.startedBelow && w.isUndisturbed(), "rule 4")
+		w.requireJustifiedRejection(p, r, owner, err)
 		p.excusedIn = w.epoch
 		p.rejected = append(p.rejected, r.at)
 
@@ -420,14 +459,52 @@ func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 	}
 
 	require.Contains(w, []string{"", p.name}, owner, "rule 1")
+	w.requireNoRewind(p, r, owner)
+	w.requireNoSkip(p, r, nextBefore)
+	w.noteStored(p, r, nextBefore)
 
-	stored := w.stored()
+	return true
+}
+
+// requireJustifiedRejection checks rule 4 for a rejected checkpoint.
+func (w *world) requireJustifiedRejection(p *process, r *openReader, owner string, err error) {
+	require.True(w, errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict), err)
+
+	isOwnersLatest := owner == p.name && r.isCurrent
+	hasExcuse := r.startedBelow || !w.isUndisturbed()
+	require.False(w, isOwnersLatest && !hasExcuse, "rule 4")
+}
+
+// requireNoRewind checks rule 2 for a stored checkpoint.
+func (w *world) requireNoRewind(p *process, r *openReader, owner string) {
 	left := w.handover[p]
-	if !left.IsZero() && left.Generation() == stored.Generation() && r.at < left.SequenceNumber() {
-		require.True(w, r.startedBelow || (owner == p.name && p.looksRestarted(r.at)), "rule 2")
-		delete(w.handover, p)
+	isInSameHub := !left.IsZero() && left.Generation() == w.stored().Generation()
+	if !isInSameHub || r.at >= left.SequenceNumber() {
+		return
 	}
 
+	require.True(w, r.startedBelow || (owner == p.name && p.looksRestarted(r.at)), "rule 2")
+
+	// The rewind is excused, and nothing is left to protect.
+	delete(w.handover, p)
+}
+
+// requireNoSkip checks rule 3 for a stored checkpoint. nextBefore is where a new reader would have started before it.
+func (w *world) requireNoSkip(p *process, r *openReader, nextBefore int64) {
+	jumps := w.next() > nextBefore+1
+
+	// The reader has not handled the events in between if it is in another hub, or was already past the first of them.
+	leavesGap := r.hub != w.hub || r.known >= nextBefore
+
+	isSuspect := r == p.suspect && p.excusedIn < w.epoch
+	require.False(w, isSuspect && jumps && leavesGap, "rule 3")
+}
+
+// noteStored updates the model after a checkpoint was stored.
+func (w *world) noteStored(p *process, r *openReader, nextBefore int64) {
+	stored := w.stored()
+
+	// Rule 2 now protects this checkpoint from the readers of all other processes.
 	for _, other := range w.processes {
 		if other == p {
 			continue
@@ -439,21 +516,19 @@ func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 		}
 	}
 
-	skips := r == p.suspect && w.next() > next+1 && (r.hub != w.hub || r.known >= next)
-	require.False(w, skips && p.excusedIn < w.epoch, "rule 3")
-
+	// Rule 3 ends when a reader has caught up with the suspect.
 	if p.suspect != nil && stored.Generation() == w.hub && r.at >= p.suspect.known {
 		p.excusedIn = w.epoch
 	}
 
-	w.wentBack = w.wentBack || w.next() < next
+	// Rule 4 ends when the checkpoint moves back, and no longer protects the other readers.
+	w.wentBack = w.wentBack || w.next() < nextBefore
+	w.supersede(r)
+
 	r.known = r.at
 	p.lastWriter = r
 	p.rejected = nil
 	p.listedAt = nil
-	w.supersede(r)
-
-	return true
 }
 
 // requireProgress checks rule 5.
@@ -461,24 +536,27 @@ func (w *world) requireProgress() {
 	p := w.processes[w.random.IntN(len(w.processes))]
 	w.claim(p)
 
-	// Each new reader starts at the listed checkpoint, at the earliest event, or one event later than the previous one.
+	// One rejection may be for a reset that the store has not seen yet, and one for a ceiling. Others are for a floor.
 	rejections := 0
-	start := []func() int64{
-		func() int64 { return math.MaxInt64 },
-		func() int64 { return -1 },
-		func() int64 { return int64(rejections) },
+	policies := []struct {
+		start         func() int64 // of each new reader
+		maxRejections int
+	}{
+		{func() int64 { return math.MaxInt64 }, 2},     // at the listed checkpoint
+		{func() int64 { return -1 }, 3},                // at the earliest event
+		{func() int64 { return int64(rejections) }, 7}, // one event later than the previous reader
 	}
-	kind := w.random.IntN(len(start))
+	policy := policies[w.random.IntN(len(policies))]
 
-	r := w.openReaderBelow(p, start[kind]())
+	// The owner opens a new reader after each rejection.
+	r := w.openReaderBelow(p, policy.start())
 	for range 40 {
 		if !w.checkpoint(p, r, 3) {
 			rejections++
-			r = w.openReaderBelow(p, start[kind]())
+			r = w.openReaderBelow(p, policy.start())
 		}
 	}
 
-	// One may be for a reset that the store has not seen yet, and one for a ceiling. The others are for a floor.
-	require.LessOrEqual(w, rejections, []int{2, 3, 7}[kind], "rule 5")
+	require.LessOrEqual(w, rejections, policy.maxRejections, "rule 5")
 	require.Equal(w, r.at+1, w.next(), "rule 5")
 }
