@@ -14,7 +14,7 @@ func gateway() []Defect {
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A listing lets a leftover reader that ignores its rejection through the floor", []build.Edit{
 			edit(store, "fence.go", `if !isBefore(f.rejected, at) ||`, `if true ||`),
-		}, Finder{store, "TestFence_RandomHistories"}},
+		}, Finder{store, "TestFence_ListingDoesNotAdmitReaderThatIgnoresRejection"}},
 		{"A renewal that is applied after its timeout loses the partitions", []build.Edit{
 			edit(store, "entry.go", `if !claim.record.Processor || !s.isOwn(kv) {`, `if true {`),
 		}, Finder{store, "TestClaimOwnership_RenewalThatTimesOutKeepsPartitions"}},
@@ -29,10 +29,10 @@ func gateway() []Defect {
 		}, Finder{serve, "TestCheckpoint_ResetDuringSidecarRestartIsReported"}},
 		{"A listing that reveals a new hub lets a reader of the old one skip its events", []build.Edit{
 			edit(store, "fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
-		}, Finder{store, "TestFence_RandomHistories"}},
+		}, Finder{store, "TestFence_ListingOfNewHubDoesNotAdmitOldReader"}},
 		{"A listing lets a reader from before a reset undo it", []build.Edit{
 			edit(store, "fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
-		}, Finder{store, "TestFence_RandomHistories"}},
+		}, Finder{store, "TestFence_ListingDoesNotAdmitReaderFromBeforeReset"}},
 		{"A rejected reader cannot start again below its floor after a reset", []build.Edit{
 			edit(store, "fence.go", `listed: reading, listedNewHub: recreated,
 			stored: reading, rejected: starting,`, `listed: reading, listedNewHub: recreated,
