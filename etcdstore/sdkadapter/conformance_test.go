@@ -16,7 +16,23 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// adapted wraps the checkpoint store in the types of the conformance suite.
+// The conformance suite passes through the adapter, so the conversion to the SDK's types and back loses nothing.
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	for name, nodes := range map[string]int{"one etcd node": 1, "three etcd nodes": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster := etcdtest.StartCluster(t, nodes)
+			newClient := func() *clientv3.Client { return cluster.Client(t) }
+
+			storetest.Run(t, newClient, func(store *etcdstore.CheckpointStore) storetest.CheckpointStore {
+				return &adapted{sdkadapter.New(store)}
+			})
+		})
+	}
+}
+
+// adapted is the inverse of the adapter: it gives a store with the SDK's types those of the conformance suite.
 type adapted struct{ store azeventhubs.CheckpointStore }
 
 var _ storetest.CheckpointStore = (*adapted)(nil)
@@ -32,12 +48,17 @@ func (a *adapted) ClaimOwnership(ctx context.Context, ownerships []tenure.Owners
 			OwnerID:                 o.OwnerID,
 			LastModifiedTime:        o.LastModifiedTime,
 		}
+
+		// The SDK passes nil for a partition that it has not listed.
 		if o.ETag != "" {
 			claim.ETag = new(azcore.ETag(o.ETag))
 		}
+
 		claims = append(claims, claim)
 	}
+
 	won, err := a.store.ClaimOwnership(ctx, claims, nil)
+
 	return ownershipsOf(won), err
 }
 
@@ -57,11 +78,13 @@ func ownershipsOf(all []azeventhubs.Ownership) []tenure.Ownership {
 			LastModifiedTime: o.LastModifiedTime,
 		})
 	}
+
 	return ownerships
 }
 
 func (a *adapted) ListCheckpoints(ctx context.Context, g tenure.Group) ([]tenure.Checkpoint, error) {
 	listed, err := a.store.ListCheckpoints(ctx, g.Namespace, g.Stream, g.Name, nil)
+
 	var checkpoints []tenure.Checkpoint
 	for _, c := range listed {
 		checkpoints = append(checkpoints, record.WithNullable(tenure.Checkpoint{
@@ -69,6 +92,7 @@ func (a *adapted) ListCheckpoints(ctx context.Context, g tenure.Group) ([]tenure
 			PartitionID: c.PartitionID,
 		}, c.SequenceNumber, c.Offset))
 	}
+
 	return checkpoints, err
 }
 
@@ -81,22 +105,4 @@ func (a *adapted) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint) err
 		SequenceNumber:          record.NullableNumber(c.Position),
 		Offset:                  record.NullableOffset(c),
 	}, nil)
-}
-
-func groupOf(namespace, hub, group string) tenure.Group {
-	return tenure.Group{Namespace: namespace, Stream: hub, Name: group}
-}
-
-func TestConformance(t *testing.T) {
-	t.Parallel()
-	for name, members := range map[string]int{"one member": 1, "three members": 3} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			cluster := etcdtest.StartCluster(t, members)
-			newClient := func() *clientv3.Client { return cluster.Client(t) }
-			storetest.Run(t, newClient, func(store *etcdstore.CheckpointStore) storetest.CheckpointStore {
-				return &adapted{sdkadapter.New(store)}
-			})
-		})
-	}
 }
