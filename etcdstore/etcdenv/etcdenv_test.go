@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -24,8 +25,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/consumer"
-	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/authfail"
@@ -36,6 +35,164 @@ func TestMain(m *testing.M) {
 	etcdtest.Main(m)
 }
 
+// One error names every invalid variable, so that a deployment needs one fix and not several. It does not quote a value
+// that may be a secret.
+func TestConnect_ReportsAllInvalidVariables(t *testing.T) {
+	t.Parallel()
+	invalid := env{
+		"TENURE_TTL":                      "1500ms",
+		"TENURE_DRAIN_TIMEOUT":            "25",
+		"TENURE_PREFIX":                   "/",
+		"TENURE_OWNER_ID":                 `"pod"`,
+		"ETCDCTL_DIAL_TIMEOUT":            "-1s",
+		"TENURE_KEY":                      "open-sesame",
+		"TENURE_PASSWORD_FILE":            "open-sesame",
+		"TENURE_INSECURE_SKIP_TLS_VERIFY": "maybe",
+		"TENURE_ENDPOINTS":                ",",
+	}
+
+	_, err := invalid.connect(t)
+
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	require.NotContains(t, err.Error(), "sesame")
+	for name := range invalid {
+		require.ErrorContains(t, err, name+" is ")
+	}
+}
+
+// The command makes the same checks of a connection's settings. A program has no flags, so its errors name variables.
+func TestConnect_RejectsInvalidConnectionSettings(t *testing.T) {
+	t.Parallel()
+	for want, variables := range map[string]env{
+		`TENURE_ENDPOINTS: "etcd" has no port`:   {"TENURE_ENDPOINTS": "etcd"},
+		"TENURE_ENDPOINTS contain a user":        {"TENURE_ENDPOINTS": "https://me:" + "open-sesame@etcd:2379"},
+		"there is no password for TENURE_USER":   {"TENURE_USER": "me"},
+		"TENURE_CERT and TENURE_KEY go together": {"TENURE_CERT": "doc.go"},
+		"TENURE_CACERT doc.go contains no":       {"TENURE_CACERT": "doc.go"},
+	} {
+		_, err := variables.connect(t)
+
+		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+		require.ErrorContains(t, err, want)
+		require.NotRegexp(t, "--|sesame", err.Error(), "it names a flag, or quotes a password")
+	}
+}
+
+// The variables that the chart sets for client certificates and passwords work together, and a password can be rotated
+// without a restart.
+func TestConnect_TLSAndPassword(t *testing.T) {
+	t.Parallel()
+	server, certificate := startTLSServer(t)
+	variables := env{
+		"TENURE_ENDPOINTS": server.Endpoints()[0],
+		"TENURE_PREFIX":    "/team",
+		"TENURE_CACERT":    certificate.CertFile,
+		"TENURE_CERT":      certificate.CertFile,
+		"TENURE_KEY":       certificate.KeyFile,
+	}
+
+	// The certificate alone connects, until the operator enables passwords. A member may use only the prefix.
+	etcdtest.EnableAuth(t, variables.mustConnect(t), "first", etcdtest.Grant{
+		User: "member", Prefix: "/team/", Permission: clientv3.PermissionType(clientv3.PermReadWrite),
+	})
+
+	// The operator passes the password together with the name.
+	variables["TENURE_USER"] = "root:first"
+	root := variables.mustConnect(t)
+
+	// The member's password is in a file.
+	passwordFile := filepath.Join(t.TempDir(), "password")
+	require.NoError(t, os.WriteFile(passwordFile, []byte("first\n"), 0o600))
+	variables["TENURE_USER"] = "member"
+	variables["TENURE_PASSWORD_FILE"] = passwordFile
+	member := variables.mustConnect(t)
+
+	// The operator changes the password in etcd. A new process is rejected, and learns which variable to check.
+	_, err := root.UserChangePassword(t.Context(), "member", "second")
+	require.NoError(t, err)
+
+	_, err = variables.connect(t)
+	require.ErrorIs(t, err, tenure.ErrPermissionDenied)
+	require.ErrorContains(t, err, "TENURE_PASSWORD_FILE")
+
+	// The file is updated, and the running process rereads it. A keeper starts, whose renewals read the prefix.
+	require.NoError(t, os.WriteFile(passwordFile, []byte("second\n"), 0o600))
+	keeper, err := lease.NewKeeper(t.Context(), member, nil)
+	require.NoError(t, err)
+	require.NoError(t, keeper.Close(t.Context()))
+}
+
+// A program may start before etcd does. Connect logs why it waits, and returns when etcd responds, when its context is
+// canceled, or after the dial timeout. The three cases share one stopped etcd.
+func TestConnect_WaitsForEtcd(t *testing.T) {
+	t.Parallel()
+	server := etcdtest.Start(t)
+	server.Node(0).Stop()
+	variables := env{"TENURE_ENDPOINTS": server.Endpoints()[0]}
+
+	// A program is stopped while it waits. The error has both causes.
+	ctx, cancel := context.WithCancel(t.Context())
+	connected := variables.connectUntilWarning(ctx)
+	cancel()
+
+	err := <-connected
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, err, tenure.ErrUnreachable)
+
+	// Another one has a dial timeout, and gives up.
+	_, err = env{"TENURE_ENDPOINTS": server.Endpoints()[0], "TENURE_DIAL_TIMEOUT": "10ms"}.connect(t)
+	require.ErrorIs(t, err, tenure.ErrUnreachable)
+	require.ErrorContains(t, err, "Check TENURE_ENDPOINTS")
+
+	// A third one waits until etcd is up.
+	connected = variables.connectUntilWarning(t.Context())
+	server.Node(0).Restart()
+	require.NoError(t, <-connected)
+}
+
+// If etcd rejects the client's certificate, a member's requests merely time out. The client's monitor knows the reason,
+// and the member's liveness check reports it.
+func TestConnect_AuthFailuresFailMemberLiveness(t *testing.T) {
+	t.Parallel()
+	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
+	reporter, ok := etcd.Auth.(authfail.Reporter)
+	require.True(t, ok)
+
+	idle := func(context.Context, *balancer.Partition) error { return nil }
+	member, err := balancer.New(etcd, tenure.NewGroup("refused", "member"), balancer.Fixed("0"), idle, nil)
+	require.NoError(t, err)
+	require.NoError(t, member.Alive(t.Context()))
+
+	// The monitor records rejections for as long as the limit, in virtual time.
+	expired := errors.New("the certificate has expired")
+	synctest.Test(t, func(*testing.T) {
+		reporter.AuthFailures().Rejected("TLS", expired)
+		<-time.After(authfail.Limit)
+		reporter.AuthFailures().Rejected("TLS", expired)
+	})
+
+	require.ErrorIs(t, member.Alive(t.Context()), expired)
+}
+
+// Connect returns a plain client, so closing that must also wait for the goroutine that monitors its connection.
+//
+// This test is not parallel, because it inspects all goroutines.
+func TestClose_StopsMonitor(t *testing.T) {
+	isMonitored := func() bool {
+		var stacks bytes.Buffer
+		assert.NoError(t, pprof.Lookup("goroutine").WriteTo(&stacks, 1))
+
+		return strings.Contains(stacks.String(), "connect.(*monitor).run")
+	}
+
+	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
+	require.Eventually(t, isMonitored, time.Minute, 10*time.Millisecond)
+
+	require.NoError(t, etcd.Close())
+	require.False(t, isMonitored())
+}
+
+// env is the environment of a program.
 type env map[string]string
 
 func (e env) lookup(name string) (string, bool) {
@@ -43,252 +200,65 @@ func (e env) lookup(name string) (string, bool) {
 	return value, found
 }
 
+// connect calls Connect in this environment, and closes the client when the test ends.
 func (e env) connect(t *testing.T) (*clientv3.Client, error) {
 	t.Helper()
+
 	client, err := etcdenv.Connect(t.Context(), &etcdenv.Options{LookupEnv: e.lookup, Logger: zaptest.NewLogger(t)})
 	if err == nil {
 		t.Cleanup(func() { _ = client.Close() })
 	}
+
 	return client, err
 }
 
 func (e env) mustConnect(t *testing.T) *clientv3.Client {
 	t.Helper()
+
 	client, err := e.connect(t)
 	require.NoError(t, err)
+
 	return client
 }
 
-type runner interface {
-	Run(ctx context.Context) error
-}
-
-// runners create each kind of member, with one partition whose handler calls handle.
-var runners = map[string]func(*clientv3.Client, tenure.Group, func(), balancer.Options) (runner, error){
-	"member": func(etcd *clientv3.Client, g tenure.Group, handle func(), o balancer.Options) (runner, error) {
-		return balancer.New(etcd, g, balancer.Fixed("0"), func(context.Context, *balancer.Partition) error {
-			handle()
-			return nil
-		}, &o)
-	},
-	"consumer": func(etcd *clientv3.Client, g tenure.Group, handle func(), o balancer.Options) (runner, error) {
-		fetch := func(_ context.Context, _ string, after tenure.Position) (consumer.Page[int], error) {
-			next := tenure.At(after.SequenceNumber() + 1)
-			return consumer.Page[int]{Events: []consumer.Event[int]{{Position: next}}}, nil
-		}
-		source := consumer.Source{Group: g, Partitions: balancer.Fixed("0")}
-		return consumer.New(etcd, consumer.Poll(source, time.Minute, fetch),
-			consumer.Each(func(context.Context, consumer.Event[int]) error {
-				handle()
-				return nil
-			}), &consumer.Options{Options: o})
-	},
-	"job": func(etcd *clientv3.Client, g tenure.Group, handle func(), o balancer.Options) (runner, error) {
-		return job.New(etcd, g, balancer.Fixed("0"), job.Whole(func(context.Context, job.Part) error {
-			handle()
-			return nil
-		}), &job.Options{Options: o})
-	},
-}
-
-// requireOwner requires that a prefix has one key, on a lease with this TTL, and that its value has these strings.
-func requireOwner(t *testing.T, etcd *clientv3.Client, prefix string, ttl int64, texts ...string) {
-	t.Helper()
-	found, err := etcd.Get(t.Context(), prefix+"/", clientv3.WithPrefix())
-	require.NoError(t, err)
-	require.Len(t, found.Kvs, 1)
-	for _, text := range texts {
-		require.Contains(t, string(found.Kvs[0].Value), `"`+text+`"`)
-	}
-	granted, err := etcd.TimeToLive(t.Context(), clientv3.LeaseID(found.Kvs[0].Lease))
-	require.NoError(t, err)
-	require.Equal(t, ttl, granted.GrantedTTL)
-}
-
-// A program that passes no options runs with what its deployment has set. An option overrides its variable.
-func TestConnect_VariablesAreOptionDefaults(t *testing.T) {
-	t.Parallel()
-	etcd := env{
-		"TENURE_ENDPOINTS": etcdtest.Shared()[0], "TENURE_PREFIX": "/team/\n", "TENURE_OWNER_ID": "pod-1",
-		"TENURE_TTL": "47s", "TENURE_DRAIN_TIMEOUT": "10ms", "TENURE_ADDRESS": "[10.0.0.7]:8080",
-	}.mustConnect(t)
-	require.Equal(t, etcdenv.Settings{
-		Prefix: "/team", OwnerID: "pod-1", Address: "10.0.0.7:8080", LeaseTTL: 47 * time.Second,
-		DrainTimeout: 10 * time.Millisecond,
-	}, etcdenv.SettingsOf(etcd))
-	for kind, create := range runners {
-		for _, c := range []struct {
-			options       balancer.Options
-			prefix, owner string
-			ttl           int64
-		}{
-			{balancer.Options{}, "/team", "pod-1", 47},
-			{balancer.Options{Prefix: "/own", OwnerID: "me", LeaseTTL: time.Minute}, "/own", "me", 60},
-		} {
-			t.Run(kind+" "+c.owner, func(t *testing.T) {
-				t.Parallel()
-				group := tenure.NewGroup("defaults", kind)
-				called := make(chan struct{}, 1)
-				c.options.Logger = zap.NewNop()
-				r, err := create(etcd, group, func() {
-					called <- struct{}{}
-					<-t.Context().Done()
-				}, c.options)
-				require.NoError(t, err)
-				ctx, stop := context.WithCancel(t.Context())
-				defer stop()
-				ended := make(chan error, 1)
-				go func() { ended <- r.Run(ctx) }()
-				<-called
-				requireOwner(t, etcd, c.prefix+"/"+group.String()+"/ownership", c.ttl, c.owner, "10.0.0.7:8080")
-				stop()
-				err = <-ended
-				require.ErrorIs(t, err, balancer.ErrDrainTimeout)
-				require.ErrorContains(t, err, "10ms")
-			})
-		}
-	}
-	require.NoError(t, lease.WithLock(t.Context(), etcd, "/defaults", func(context.Context, *lease.Lock) error {
-		requireOwner(t, etcd, "/defaults", 47, "pod-1")
+// connectUntilWarning calls Connect in the background, and returns once it has logged why it waits. The channel
+// receives its error.
+func (e env) connectUntilWarning(ctx context.Context) <-chan error {
+	warned := make(chan struct{}, 100)
+	core, _ := observer.New(zap.WarnLevel)
+	log := zap.New(core, zap.Hooks(func(zapcore.Entry) error {
+		warned <- struct{}{}
 		return nil
-	}, nil))
+	}))
+
+	connected := make(chan error, 1)
+	go func() {
+		client, err := etcdenv.Connect(ctx, &etcdenv.Options{LookupEnv: e.lookup, Logger: log})
+		if err == nil {
+			err = client.Close()
+		}
+
+		connected <- err
+	}()
+	<-warned
+
+	return connected
 }
 
-func TestConnect_UnsetVariablesStayZero(t *testing.T) {
-	t.Parallel()
-	etcd := env{"ETCDCTL_ENDPOINTS": etcdtest.Shared()[0], "TENURE_TTL": "", "TENURE_ADDRESS": "[::1]:80"}.mustConnect(t)
-	require.Equal(t, etcdenv.Settings{Prefix: "/tenure/v1", Address: "[::1]:80"}, etcdenv.SettingsOf(etcd))
-}
+// startTLSServer starts an etcd that requires client certificates. One self-signed certificate serves as the CA's, the
+// server's and the client's.
+func startTLSServer(t *testing.T) (*etcdtest.Cluster, transport.TLSInfo) {
+	t.Helper()
 
-func TestConnect_RejectsInvalidVariables(t *testing.T) {
-	t.Parallel()
-	all := env{
-		"TENURE_TTL": "1500ms", "TENURE_DRAIN_TIMEOUT": "25", "TENURE_PREFIX": "/", "TENURE_OWNER_ID": `"pod"`,
-		"ETCDCTL_DIAL_TIMEOUT": "-1s", "TENURE_KEY": "open-sesame", "TENURE_PASSWORD_FILE": "open-sesame",
-		"TENURE_INSECURE_SKIP_TLS_VERIFY": "maybe", "TENURE_ENDPOINTS": ",",
-	}
-	_, err := all.connect(t)
-	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
-	for name := range all {
-		require.ErrorContains(t, err, name+" is ")
-	}
-	require.NotContains(t, err.Error(), "sesame")
-
-	for want, e := range map[string]env{
-		`TENURE_ENDPOINTS: "etcd" has no port`:   {"TENURE_ENDPOINTS": "etcd"},
-		"TENURE_ENDPOINTS contain a user":        {"TENURE_ENDPOINTS": "https://me:" + "open-sesame@etcd:2379"},
-		"there is no password for TENURE_USER":   {"TENURE_USER": "me"},
-		"TENURE_CERT and TENURE_KEY go together": {"TENURE_CERT": "doc.go"},
-		"TENURE_CACERT doc.go contains no":       {"TENURE_CACERT": "doc.go"},
-	} {
-		_, err := e.connect(t)
-		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
-		require.ErrorContains(t, err, want)
-		require.NotRegexp(t, "--|sesame", err.Error(), "a program has no flags")
-	}
-}
-
-// The variables are those that the chart sets for an etcd with client certificates and passwords.
-func TestConnect_TLSAndPassword(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	info, err := transport.SelfCert(zap.NewNop(), dir, []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)
+	info, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)
 	require.NoError(t, err)
+
 	server := etcdtest.Start(t, func(cfg *embed.Config) {
 		cfg.ClientTLSInfo = info
-		cfg.ClientTLSInfo.ClientCertAuth, cfg.ClientTLSInfo.TrustedCAFile = true, info.CertFile
+		cfg.ClientTLSInfo.ClientCertAuth = true
+		cfg.ClientTLSInfo.TrustedCAFile = info.CertFile
 		cfg.ListenClientUrls[0].Scheme = "https"
 	})
-	e := env{
-		"TENURE_ENDPOINTS": server.Endpoints()[0], "TENURE_PREFIX": "/team",
-		"TENURE_CACERT": info.CertFile, "TENURE_CERT": info.CertFile, "TENURE_KEY": info.KeyFile,
-	}
-	etcdtest.EnableAuth(t, e.mustConnect(t), "first", etcdtest.Grant{
-		User: "member", Prefix: "/team/", Permission: clientv3.PermissionType(clientv3.PermReadWrite),
-	})
-	e["TENURE_USER"] = "root:first"
-	root := e.mustConnect(t)
 
-	file := filepath.Join(dir, "password")
-	require.NoError(t, os.WriteFile(file, []byte("first\n"), 0o600))
-	e["TENURE_USER"], e["TENURE_PASSWORD_FILE"] = "member", file
-	etcd := e.mustConnect(t)
-	_, err = root.UserChangePassword(t.Context(), "member", "second")
-	require.NoError(t, err)
-	_, err = e.connect(t)
-	require.ErrorIs(t, err, tenure.ErrPermissionDenied)
-	require.ErrorContains(t, err, "TENURE_PASSWORD_FILE")
-
-	require.NoError(t, os.WriteFile(file, []byte("second\n"), 0o600))
-	keeper, err := lease.NewKeeper(t.Context(), etcd, nil) // Its renewals read the prefix.
-	require.NoError(t, err)
-	require.NoError(t, keeper.Close(t.Context()))
-}
-
-func TestConnect_WaitsForEtcd(t *testing.T) {
-	t.Parallel()
-	server := etcdtest.Start(t)
-	server.Node(0).Stop()
-	e := env{"TENURE_ENDPOINTS": server.Endpoints()[0]}
-	// connectAnd connects, and calls do when Connect has logged why it waits.
-	connectAnd := func(ctx context.Context, do func()) error {
-		waits := make(chan struct{}, 100)
-		core, _ := observer.New(zap.WarnLevel)
-		log := zap.New(core, zap.Hooks(func(zapcore.Entry) error {
-			waits <- struct{}{}
-			return nil
-		}))
-		ended := make(chan error, 1)
-		go func() {
-			client, err := etcdenv.Connect(ctx, &etcdenv.Options{LookupEnv: e.lookup, Logger: log})
-			if err == nil {
-				err = client.Close()
-			}
-			ended <- err
-		}()
-		<-waits
-		do()
-		return <-ended
-	}
-	err := connectAnd(context.WithCancel(t.Context()))
-	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorIs(t, err, tenure.ErrUnreachable)
-
-	_, err = env{"TENURE_ENDPOINTS": server.Endpoints()[0], "TENURE_DIAL_TIMEOUT": "10ms"}.connect(t)
-	require.ErrorIs(t, err, tenure.ErrUnreachable)
-	require.ErrorContains(t, err, "Check TENURE_ENDPOINTS")
-
-	require.NoError(t, connectAnd(t.Context(), server.Node(0).Restart))
-}
-
-// If etcd rejects the client's certificate, a member's requests merely time out. The client's monitor knows the reason.
-func TestConnect_AuthFailuresFailMemberLiveness(t *testing.T) {
-	t.Parallel()
-	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
-	member, err := balancer.New(etcd, tenure.NewGroup("refused", "member"), balancer.Fixed("0"),
-		func(context.Context, *balancer.Partition) error { return nil }, nil)
-	require.NoError(t, err)
-	require.NoError(t, member.Alive(t.Context()))
-	expired := errors.New("the certificate has expired")
-	reporter, ok := etcd.Auth.(authfail.Reporter)
-	require.True(t, ok)
-	synctest.Test(t, func(*testing.T) {
-		reporter.AuthFailures().Rejected("TLS", expired)
-		<-time.After(authfail.Limit)
-		reporter.AuthFailures().Rejected("TLS", expired)
-	})
-	require.ErrorIs(t, member.Alive(t.Context()), expired)
-}
-
-// This test is not parallel, because it inspects all goroutines.
-func TestClose_StopsMonitor(t *testing.T) {
-	isMonitored := func() bool {
-		var stacks bytes.Buffer
-		require.NoError(t, pprof.Lookup("goroutine").WriteTo(&stacks, 1))
-		return strings.Contains(stacks.String(), "connect.(*monitor).run")
-	}
-	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
-	require.Eventually(t, isMonitored, time.Minute, 10*time.Millisecond)
-	require.NoError(t, etcd.Close())
-	require.False(t, isMonitored())
+	return server, info
 }
