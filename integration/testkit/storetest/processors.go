@@ -1,8 +1,10 @@
 package storetest
 
 import (
+	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/stretchr/testify/require"
 
@@ -10,184 +12,194 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
+// processors are the rules of the fence. Blob storage has none: there, any process can overwrite any checkpoint.
 var processors = []test{
-	{name: "an owner writes, over renewals", run: func(t *scope) {
+	// Each claim changes the ETag, but the Processor's reader stays open.
+	{name: "an owner's reader outlives its claims", run: func(t *scope) {
 		owned := t.claim(t.a, "ann", "0")
+
+		// Checkpoints alternate with renewals.
 		for n := range int64(5) {
 			require.NoError(t, t.update(t.a, "0", n))
 			require.Equal(t, map[string]int64{"0": n}, t.positions())
 			owned = t.winOne(t.a, owned)
 		}
-		owned = t.winOne(t.a, as("", owned))
-		require.NoError(t, t.update(t.a, "0", 7), "the last events before it was relinquished")
-		t.winOne(t.a, as("ann", owned))
+
+		// The Processor relinquishes the partition while the program is still handling its last events.
+		relinquished := t.winOne(t.a, as("", owned))
+		require.NoError(t, t.update(t.a, "0", 7))
+
+		// It claims the partition again.
+		t.winOne(t.a, as("ann", relinquished))
 		require.NoError(t, t.update(t.a, "0", 8))
 		require.Equal(t, map[string]int64{"0": 8}, t.positions())
 	}},
-	{name: "renewals do not disturb writes at the same time", run: func(t *scope) {
-		const partitions, rounds = 8, 25
-		owned := t.win(t.a, t.ownerships("ann", harness.Partitions(partitions)...)...)
-		done := make(chan struct{})
-		errs := make([]error, partitions)
-		last := make([]int64, partitions)
-		var writers sync.WaitGroup
-		for i, p := range harness.Partitions(partitions) {
-			writers.Go(func() {
-				for n := int64(1); errs[i] == nil; n++ {
-					select {
-					case <-done:
-						return
-					default:
-					}
-					if errs[i] = t.update(t.a, p, n); errs[i] == nil {
-						last[i] = n
-					}
-				}
-			})
-		}
-		for range rounds {
+
+	// A renewal replaces the claim under which a checkpoint is in flight.
+	{name: "renewals do not fail concurrent checkpoints", run: func(t *scope) {
+		ids := harness.Partitions(8)
+		owned := t.win(t.a, t.ownerships("ann", ids...)...)
+
+		stopReaders := t.startReaders(ids)
+		for range 25 {
 			owned = t.win(t.a, owned...)
 		}
-		close(done)
-		writers.Wait()
-		for i, err := range errs {
-			require.NoError(t, err)
-			require.Equal(t, last[i], t.positions()[owned[i].PartitionID])
-		}
+
+		last, err := stopReaders()
+		require.NoError(t, err)
+		require.Equal(t, last, t.positions())
 	}},
-	{name: "nothing is written once another owner has the partition", run: func(t *scope) {
+
+	{name: "a former owner is fenced once there has been another", run: func(t *scope) {
 		owned := t.claim(t.a, "ann", "0")
 		require.NoError(t, t.update(t.a, "0", 1))
+
+		// After a steal, only the new owner writes. The former one is rejected, and not only once.
 		stolen := t.winOne(t.b, as("bob", owned))
 		for range 2 {
 			require.ErrorIs(t, t.update(t.a, "0", 2), tenure.ErrOwnershipLost)
 			require.Equal(t, map[string]int64{"0": 1}, t.positions())
 		}
+
 		require.NoError(t, t.update(t.b, "0", 3))
+
+		// That still holds after the new owner has relinquished the partition.
 		t.winOne(t.b, as("", stolen))
-		require.ErrorIs(t, t.update(t.a, "0", 4), tenure.ErrOwnershipLost, "it is not the record that it last got")
+		require.ErrorIs(t, t.update(t.a, "0", 4), tenure.ErrOwnershipLost)
 		require.NoError(t, t.update(t.b, "0", 5))
 		require.Equal(t, map[string]int64{"0": 5}, t.positions())
 	}},
-	{name: "nobody but the owner writes while there is one", run: func(t *scope) {
-		require.NoError(t, t.update(t.b, "0", 1), "seeded")
+
+	{name: "a process without a claim writes only while the partition is unowned", run: func(t *scope) {
+		// It sets the start position.
+		require.NoError(t, t.update(t.b, "0", 1))
+
+		// It is rejected while the partition has an owner.
 		owned := t.claim(t.a, "ann", "0")
 		require.ErrorIs(t, t.update(t.b, "0", 2), tenure.ErrOwnershipLost)
+
+		// A relinquished partition has none.
 		t.winOne(t.a, as("", owned))
 		require.Equal(t, map[string]int64{"0": 1}, t.positions())
-		require.NoError(t, t.update(t.b, "0", 3), "a relinquished partition has no owner")
+		require.NoError(t, t.update(t.b, "0", 3))
 		require.Equal(t, map[string]int64{"0": 3}, t.positions())
 	}},
+
+	// That spares the next owner from repeating its last events.
 	{name: "the last owner writes while the partition is unowned", run: func(t *scope) {
 		t.claim(t.a, "ann", "0")
 		require.NoError(t, t.update(t.a, "0", 1))
-		t.vanish("0")
+
+		// Its record is deleted, and its reader goes on.
+		t.deleteOwnership("0")
 		require.NoError(t, t.update(t.a, "0", 2))
-		require.NoError(t, t.update(t.b, "0", 3), "one that never held it has no chain")
+
+		// A process that has never owned the partition sets its position. The reader must not silently overwrite that.
+		require.NoError(t, t.update(t.b, "0", 3))
 		require.ErrorIs(t, t.update(t.a, "0", 4), tenure.ErrCheckpointConflict)
 		require.Equal(t, map[string]int64{"0": 3}, t.positions())
 	}},
-	{name: "a write from outside is told once", run: func(t *scope) {
+
+	{name: "a tool's checkpoint causes one conflict", run: func(t *scope) {
 		owned := t.claim(t.a, "ann", "0")
 		require.NoError(t, t.update(t.a, "0", 1))
-		t.put(checkpointKind, "0", position(50), false)
+
+		// A tool writes under the open reader. A renewal does not hide that.
+		t.put(checkpointKind, "0", position(50))
 		t.winOne(t.a, owned)
 		require.ErrorIs(t, t.update(t.a, "0", 2), tenure.ErrCheckpointConflict)
 		require.Equal(t, map[string]int64{"0": 50}, t.positions())
+
+		// The program has been told. What it writes next is up to it, because a tool's checkpoint sets no floor.
 		require.NoError(t, t.update(t.a, "0", 3))
 		require.NoError(t, t.update(t.a, "0", 4))
 		require.Equal(t, map[string]int64{"0": 4}, t.positions())
 	}},
-	{name: "the listing before the first write is where the owner starts", run: func(t *scope) {
+
+	{name: "a reader starts at the listing before its first checkpoint", run: func(t *scope) {
 		t.win(t.a, t.ownerships("ann", "listed", "unlisted", "written")...)
 		require.NoError(t, t.update(t.a, "written", 1))
-		t.put(checkpointKind, "listed", position(50), false)
-		t.put(checkpointKind, "written", position(50), false)
+
+		// A tool writes two checkpoints before the owner's listing, and one after it.
+		t.put(checkpointKind, "listed", position(50))
+		t.put(checkpointKind, "written", position(50))
 		_, err := t.a.ListCheckpoints(t.Context(), t.group)
 		require.NoError(t, err)
-		t.put(checkpointKind, "unlisted", position(50), false)
+		t.put(checkpointKind, "unlisted", position(50))
+
+		// Only the first reader knows of the tool's checkpoint. The second started too early, and the third was open.
 		require.NoError(t, t.update(t.a, "listed", 51))
 		require.ErrorIs(t, t.update(t.a, "unlisted", 51), tenure.ErrCheckpointConflict)
 		require.ErrorIs(t, t.update(t.a, "written", 51), tenure.ErrCheckpointConflict)
 		require.Equal(t, map[string]int64{"listed": 51, "unlisted": 50, "written": 50}, t.positions())
 	}},
-	{name: "a reader left over from an earlier tenure is refused", run: func(t *scope) {
+
+	// The SDKs do not close the reader of a lost partition.
+	{name: "a reader from an earlier ownership cannot move the checkpoint back", run: func(t *scope) {
 		owned := t.claim(t.a, "ann", "0")
 		require.NoError(t, t.update(t.a, "0", 10))
+
+		// Another owner advances the partition, and the first one steals it back.
 		owned = t.winOne(t.b, as("bob", owned))
 		require.NoError(t, t.update(t.b, "0", 20))
 		owned = t.winOne(t.a, as("ann", owned))
+
+		// Checkpoints below the other owner's are rejected, even after a renewal.
 		require.ErrorIs(t, t.update(t.a, "0", 15), tenure.ErrOwnershipLost)
 		t.winOne(t.a, owned)
 		require.ErrorIs(t, t.update(t.a, "0", 19), tenure.ErrOwnershipLost)
 		require.Equal(t, map[string]int64{"0": 20}, t.positions())
+
+		// From there on, they are accepted.
 		require.NoError(t, t.update(t.a, "0", 20))
 		require.NoError(t, t.update(t.a, "0", 21))
 		require.Equal(t, map[string]int64{"0": 21}, t.positions())
 	}},
-	{name: "an owner may go back behind what it wrote itself", run: func(t *scope) {
+
+	{name: "an owner may move its own checkpoint back", run: func(t *scope) {
 		owned := t.claim(t.a, "ann", "0")
 		require.NoError(t, t.update(t.a, "0", 10))
 		require.NoError(t, t.update(t.a, "0", 5))
-		owned = t.winOne(t.a, as("", owned))
-		t.winOne(t.a, as("ann", owned))
+
+		// It may do so in its next ownership too, because no other owner came in between.
+		relinquished := t.winOne(t.a, as("", owned))
+		t.winOne(t.a, as("ann", relinquished))
 		require.NoError(t, t.update(t.a, "0", 3))
 		require.Equal(t, map[string]int64{"0": 3}, t.positions())
 	}},
-	{name: "a partition whose checkpoint cannot be read is granted to nobody", run: func(t *scope) {
-		t.put(checkpointKind, "1", "{", false)
-		claims := t.ownerships("ann", "0", "1", "2")
-		for range 2 { // first the claim's own read shows it, then it is known
-			won := t.try(t.a, claims...)
-			require.NotContains(t, partitionsOf(won), "1")
-			require.Equal(t, []string{"0", "2"}, partitionsOf(t.owned()), "it is released again")
-			claims = t.ownerships("ann", "1", "3")[:1]
-		}
-		_, err := t.b.ListCheckpoints(t.Context(), t.group)
-		require.NoError(t, err)
-		require.Empty(t, t.try(t.b, t.ownerships("bob", "1")...))
-		t.put(checkpointKind, "1", position(7), false)
-		owned := t.winOne(t.b, t.ownerships("bob", "1")[0])
-		require.NoError(t, t.update(t.b, "1", 8))
-		t.winOne(t.a, as("ann", owned))
-	}},
-	{name: "an unreadable checkpoint hides no other", run: func(t *scope) {
-		require.NoError(t, t.update(t.a, "0", 7))
-		for i, value := range corruptCheckpoints {
-			t.put(checkpointKind, fmt.Sprint("corrupt ", i), value, false)
-		}
-		require.Equal(t, map[string]int64{"0": 7}, t.positions())
-	}},
-	{name: "an unreadable or leaseless ownership counts as relinquished", run: func(t *scope) {
-		good := t.claim(t.a, "ann", "good")
-		partitions := []string{"good"}
-		for i, value := range corruptOwnerships {
-			partition := fmt.Sprint("corrupt ", i)
-			t.put(ownershipKind, partition, value, true)
-			partitions = append(partitions, partition)
-		}
-		t.put(ownershipKind, "leaseless", leaselessOwnership, false)
-		partitions = append(partitions, "leaseless")
+}
 
-		listed := t.list(t.b, t.group)
-		require.ElementsMatch(t, partitions, partitionsOf(listed))
-		for i, o := range listed {
-			if o.PartitionID == good.PartitionID {
-				require.Equal(t, good.OwnerID, o.OwnerID)
-			} else {
-				require.Empty(t, o.OwnerID, o.PartitionID)
-				require.Empty(t, t.try(t.b, t.ownerships("bob", o.PartitionID)...), "there is a record")
+// startReaders writes ascending checkpoints to each partition through the first store, at least one each. stop ends
+// that, and returns the last sequence number of each partition.
+func (t *scope) startReaders(ids []string) (stop func() (map[string]int64, error)) {
+	var isStopped atomic.Bool
+	var readers sync.WaitGroup
+	written := make([]int64, len(ids))
+	errs := make([]error, len(ids))
+
+	for i, id := range ids {
+		readers.Go(func() {
+			for {
+				written[i]++
+				errs[i] = t.update(t.a, id, written[i])
+				if errs[i] != nil || isStopped.Load() {
+					return
+				}
 			}
-			require.NotEmpty(t, o.ETag)
-			require.False(t, o.LastModifiedTime.IsZero())
-			listed[i].OwnerID = "bob"
+		})
+	}
+
+	return func() (map[string]int64, error) {
+		isStopped.Store(true)
+		readers.Wait()
+
+		last := make(map[string]int64, len(ids))
+		for i, id := range ids {
+			last[id] = written[i]
 		}
-		won := t.win(t.b, listed...)
-		t.requireOwned(won...)
-		for _, p := range partitions {
-			require.NotZero(t, t.record(ownershipKind, p).Lease)
-		}
-	}},
+
+		return last, errors.Join(errs...)
+	}
 }
 
 // position returns a checkpoint's value as an external tool might write it.

@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// scope holds a test's two stores and its group.
+// scope holds a test's group, and its two stores. In most tests, a claims for the owner ann, and b for bob.
 type scope struct {
 	*testing.T
 	backend
@@ -36,34 +36,46 @@ func newGroup() tenure.Group {
 	}
 }
 
-// ownerships returns a claim of each of the partitions, without etags.
+// ownership returns a claim of a partition, without an ETag.
+func (t *scope) ownership(owner, partition string) tenure.Ownership {
+	return tenure.Ownership{Group: t.group, PartitionID: partition, OwnerID: owner}
+}
+
+// ownerships returns a claim of each of the partitions, without ETags.
 func (t *scope) ownerships(owner string, partitions ...string) []tenure.Ownership {
 	ownerships := make([]tenure.Ownership, len(partitions))
-	for i, p := range partitions {
-		ownerships[i] = tenure.Ownership{Group: t.group, PartitionID: p, OwnerID: owner}
+	for i, partition := range partitions {
+		ownerships[i] = t.ownership(owner, partition)
 	}
+
 	return ownerships
 }
 
 // try claims and returns the successful claims. It checks the properties of every result.
 func (t *scope) try(store CheckpointStore, claims ...tenure.Ownership) []tenure.Ownership {
 	t.Helper()
+
 	given := slices.Clone(claims)
 	won, err := store.ClaimOwnership(t.Context(), claims)
 	require.NoError(t, err)
 	require.Equal(t, given, claims, "the caller's slice was modified")
-	left := given
-	for _, w := range won {
-		i := slices.IndexFunc(left, func(o tenure.Ownership) bool {
-			return o.Group == w.Group && o.PartitionID == w.PartitionID
+
+	// The winners are a subsequence of the claims, each with a new ETag and a time.
+	remaining := given
+	for _, winner := range won {
+		i := slices.IndexFunc(remaining, func(claim tenure.Ownership) bool {
+			return claim.Group == winner.Group && claim.PartitionID == winner.PartitionID
 		})
-		require.GreaterOrEqual(t, i, 0, "winners out of order, or never asked for: %v", w)
-		require.Equal(t, left[i].OwnerID, w.OwnerID)
-		require.NotEmpty(t, w.ETag)
-		require.NotEqual(t, left[i].ETag, w.ETag, "the etag did not change")
-		require.False(t, w.LastModifiedTime.IsZero())
-		left = left[i+1:]
+		require.GreaterOrEqual(t, i, 0, "a winner is out of order, or was not claimed: %v", winner)
+
+		require.Equal(t, remaining[i].OwnerID, winner.OwnerID)
+		require.NotEmpty(t, winner.ETag)
+		require.NotEqual(t, remaining[i].ETag, winner.ETag, "the etag did not change")
+		require.False(t, winner.LastModifiedTime.IsZero())
+
+		remaining = remaining[i+1:]
 	}
+
 	return won
 }
 
@@ -84,7 +96,7 @@ func (t *scope) winOne(store CheckpointStore, claim tenure.Ownership) tenure.Own
 // claim claims an unowned partition.
 func (t *scope) claim(store CheckpointStore, owner, partition string) tenure.Ownership {
 	t.Helper()
-	return t.winOne(store, t.ownerships(owner, partition)[0])
+	return t.winOne(store, t.ownership(owner, partition))
 }
 
 // lose claims, and requires that every claim fails and changes nothing.
@@ -101,12 +113,40 @@ func as(owner string, o tenure.Ownership) tenure.Ownership {
 	return o
 }
 
+// withETag returns a claim with another ETag.
+func withETag(etag string, o tenure.Ownership) tenure.Ownership {
+	o.ETag = etag
+	return o
+}
+
+// requireInvalid requires an argument error that names the field, and that the call has stored nothing.
+func (t *scope) requireInvalid(err error, field string) {
+	t.Helper()
+
+	var argument *tenure.ArgumentError
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	require.ErrorAs(t, err, &argument)
+	require.ErrorContains(t, err, field)
+
+	require.Empty(t, t.owned())
+	require.Empty(t, t.positions())
+}
+
 // list lists the group's ownerships, in order of their partitions.
 func (t *scope) list(store CheckpointStore, group tenure.Group) []tenure.Ownership {
 	t.Helper()
 	listed, err := store.ListOwnership(t.Context(), group)
 	require.NoError(t, err)
 	return inOrder(listed)
+}
+
+func partitionsOf(ownerships []tenure.Ownership) []string {
+	ids := make([]string, len(ownerships))
+	for i, o := range ownerships {
+		ids[i] = o.PartitionID
+	}
+
+	return ids
 }
 
 // inOrder returns ownerships in the order of their partitions.
@@ -139,6 +179,7 @@ func withoutTimes(ownerships []tenure.Ownership) []tenure.Ownership {
 	for i := range timeless {
 		timeless[i].LastModifiedTime = time.Time{}
 	}
+
 	return timeless
 }
 
@@ -157,14 +198,17 @@ func (t *scope) update(store CheckpointStore, partition string, sequenceNumber i
 // positions lists the group's checkpoints as partitions and sequence numbers.
 func (t *scope) positions() map[string]int64 {
 	t.Helper()
+
 	listed, err := t.b.ListCheckpoints(t.Context(), t.group)
 	require.NoError(t, err)
+
 	positions := make(map[string]int64, len(listed))
 	for _, c := range listed {
 		require.NotContains(t, positions, c.PartitionID, "listed twice")
 		require.NotNil(t, record.NullableNumber(c.Position))
 		positions[c.PartitionID] = c.Position.SequenceNumber()
 	}
+
 	return positions
 }
 
@@ -174,6 +218,7 @@ func (t *scope) requireCheckpoints(group tenure.Group, want ...tenure.Checkpoint
 	for _, store := range []CheckpointStore{t.a, t.b} {
 		listed, err := store.ListCheckpoints(t.Context(), group)
 		require.NoError(t, err)
+
 		diff := cmp.Diff(want, listed,
 			cmpopts.EquateEmpty(),
 			cmpopts.IgnoreFields(tenure.Checkpoint{}, "OwnerID", "LastModifiedTime"),
@@ -201,25 +246,32 @@ func (t *scope) record(kind, partition string) *mvccpb.KeyValue {
 	if len(resp.Kvs) == 0 {
 		return nil
 	}
+
 	return resp.Kvs[0]
 }
 
-// put puts a record into etcd, on a lease if leased is set.
-func (t *scope) put(kind, partition, value string, leased bool) {
+// put puts a record into etcd, as another client would.
+func (t *scope) put(kind, partition, value string, options ...clientv3.OpOption) {
 	t.Helper()
-	var options []clientv3.OpOption
-	if leased {
-		granted, err := t.etcd.Grant(t.Context(), 60)
-		require.NoError(t, err)
-		options = append(options, clientv3.WithLease(granted.ID))
-	}
+
 	_, err := t.etcd.Put(t.Context(), t.key(kind, partition), value, options...)
 	require.NoError(t, err)
 }
 
-// vanish deletes an ownership, as the expiry of its lease would.
-func (t *scope) vanish(partition string) {
+// onNewLease returns the option that puts a record on a lease of its own.
+func (t *scope) onNewLease() clientv3.OpOption {
 	t.Helper()
+
+	granted, err := t.etcd.Grant(t.Context(), 60)
+	require.NoError(t, err)
+
+	return clientv3.WithLease(granted.ID)
+}
+
+// deleteOwnership deletes a partition's ownership record, as the expiry of its lease would.
+func (t *scope) deleteOwnership(partition string) {
+	t.Helper()
+
 	resp, err := t.etcd.Delete(t.Context(), t.key(ownershipKind, partition))
 	require.NoError(t, err)
 	require.EqualValues(t, 1, resp.Deleted)

@@ -18,7 +18,7 @@ type CheckpointStore interface {
 	UpdateCheckpoint(ctx context.Context, checkpoint tenure.Checkpoint) error
 }
 
-// test tests one behavior of a store.
+// test is one rule of the suite. Its name states the rule, and a comment gives the reason if that is not obvious.
 type test struct {
 	name string
 	run  func(*scope)
@@ -29,7 +29,8 @@ type test struct {
 func Run(t *testing.T, newClient func() *clientv3.Client, wrap func(*etcdstore.CheckpointStore) CheckpointStore) {
 	t.Helper()
 	b := backend{etcd: newClient(), newClient: newClient, wrap: wrap}
-	first, second := b.open(t), b.open(t)
+	first := b.open(t)
+	second := b.open(t)
 
 	suites := []struct {
 		name  string
@@ -44,6 +45,7 @@ func Run(t *testing.T, newClient func() *clientv3.Client, wrap func(*etcdstore.C
 		{name: "records", tests: records},
 		{name: "leases", tests: leases, waits: true},
 	}
+
 	for _, suite := range suites {
 		t.Run(suite.name, func(t *testing.T) {
 			for _, test := range suite.tests {
@@ -51,6 +53,7 @@ func Run(t *testing.T, newClient func() *clientv3.Client, wrap func(*etcdstore.C
 					if suite.waits {
 						t.Parallel()
 					}
+
 					test.run(&scope{T: t, backend: b, a: first, b: second, group: newGroup()})
 				})
 			}
