@@ -127,7 +127,7 @@ func TestFence_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
 	stolen := b.steal(first)
 	b.checkpoint(1000)
 	b.release(stolen)
-	a.renew(first)
+	a.claimWith(first.ETag)
 
 	// The delayed checkpoint is rejected, and so is the next one of the same reader.
 	require.ErrorIs(t, deliver(), tenure.ErrOwnershipLost)

@@ -180,9 +180,9 @@ func TestConnect_AuthFailuresFailMemberLiveness(t *testing.T) {
 func TestClose_StopsMonitor(t *testing.T) {
 	isMonitored := func() bool {
 		var stacks bytes.Buffer
-		assert.NoError(t, pprof.Lookup("goroutine").WriteTo(&stacks, 1))
+		err := pprof.Lookup("goroutine").WriteTo(&stacks, 1)
 
-		return strings.Contains(stacks.String(), "connect.(*monitor).run")
+		return assert.NoError(t, err) && strings.Contains(stacks.String(), "connect.(*monitor).run")
 	}
 
 	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
