@@ -82,7 +82,7 @@ func TestCheck_BrokenNewcomerGetsNothing(t *testing.T) {
 		f.start("bad", idleHandler, checkWith(func(ctx context.Context) error {
 			return errors.Join(retry.Sleep(ctx, 4*time.Second), errNoDatabase)
 		}))
-		joined := f.awaitMemberRecords(2)
+		joined := f.awaitMembers(2)
 		require.Equal(t, groups.Unsteady, joined.Members["bad"].Health)
 
 		// No partition moves, not even briefly.
@@ -252,10 +252,10 @@ func TestCheck_HealthSurvivesLostLease(t *testing.T) {
 
 		// The failing member loses its lease, and its record with it.
 		f.revokeLease(broken)
-		f.awaitMemberRecords(1)
+		f.awaitMembers(1)
 
 		// The first record on the new lease has the same health.
-		rejoined := f.awaitMemberRecords(2).Members["bad"]
+		rejoined := f.awaitMembers(2).Members["bad"]
 		require.Equal(t, groups.Failing, rejoined.Health)
 		require.Equal(t, errNoDatabase.Error(), rejoined.CheckError)
 

@@ -128,7 +128,7 @@ func TestGrace_ReplacementWaitsForDrain(t *testing.T) {
 
 		// It starts to leave, which frees its owner ID.
 		first.end()
-		f.awaitMemberRecords(0)
+		f.awaitMembers(0)
 
 		// The handler of its replacement starts only after the drain, from the last mark.
 		resumed := make(chan tenure.Position, 10)
@@ -205,7 +205,7 @@ func TestGrace_SurvivesUnresponsiveEtcd(t *testing.T) {
 
 		// etcd does not respond for longer than the member's lease lasts, but not for as long as the grace's does.
 		proxy.Silence()
-		f.awaitMemberRecords(0)
+		f.awaitMembers(0)
 		<-time.After(4 * time.Second)
 		proxy.Heal(faultproxy.DropHeld)
 

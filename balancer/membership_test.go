@@ -30,7 +30,7 @@ func TestJoin_RejectsDuplicateOwnerID(t *testing.T) {
 
 // A record whose lease is not renewed is no duplicate. A member with the same owner ID waits until it has expired.
 func TestJoin_WaitsForExpiryOfRecordWithSameOwnerID(t *testing.T) {
-	runInOwnGroup(t, 2, func(t *testing.T, f *fleet) {
+	runOnSharedEtcd(t, 2, func(t *testing.T, f *fleet) {
 		const deadTTL = 3 * time.Second
 
 		// A member has crashed, and nothing proves that.

@@ -24,7 +24,7 @@ func TestNoSpace_MovesNoPartition(t *testing.T) {
 	f.putControl("drain/b")
 	a := f.start("a", stream.handler("a"), drainWithin(500*time.Millisecond))
 	f.start("b", stream.handler("b"), drainWithin(500*time.Millisecond))
-	f.awaitJoined(2)
+	f.awaitMembers(2)
 	f.awaitOwned("a", 4)
 	stream.awaitAll(f.ids)
 

@@ -209,7 +209,7 @@ func TestReady_SpareIsReadyUntilItGetsPartition(t *testing.T) {
 		f.awaitReadiness(m)
 
 		// It gets the partition back, and its handler has still never worked.
-		f.liftControl("pause/0")
+		f.deleteKey("control", "pause/0")
 		<-runs
 		require.Error(t, m.readyAtRest())
 	})

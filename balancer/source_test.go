@@ -61,7 +61,7 @@ func TestSource_RetriesOfFirstCallEndWithRun(t *testing.T) {
 
 // A panic is not transient, so in the first call it is an error of Run.
 func TestSource_PanicInFirstCallEndsRun(t *testing.T) {
-	runInOwnGroup(t, 1, func(t *testing.T, f *fleet) {
+	runOnSharedEtcd(t, 1, func(t *testing.T, f *fleet) {
 		m := f.make("a", func(context.Context) ([]string, error) { panic("boo") }, idleHandler)
 		m.run()
 		require.ErrorContains(t, m.awaitRunResult(), "the source panicked: boo")

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -17,24 +16,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // This file has the steps that the tests of several subjects share.
 
 var errBroken = errors.New("broken")
-
-// runOnSharedEtcd is [run] for a test that is not worth an etcd of its own. A real one is shared with other tests.
-func runOnSharedEtcd(t *testing.T, partitions int, test func(t *testing.T, f *fleet)) {
-	t.Helper()
-	if testkit.Integration && !testing.Short() && !testkit.UnderRace {
-		runReal(t, partitions, test)
-		return
-	}
-
-	simulate(t, partitions, test)
-}
 
 // brokenHandler fails immediately.
 func brokenHandler(context.Context, *Partition) error { return errBroken }
@@ -75,13 +62,6 @@ func (f *fleet) pinTo(owner, partition string) {
 	f.put("control", "pin/"+partition, `{"owner_id":"`+owner+`"}`)
 }
 
-// liftControl deletes a control, such as "pause/3".
-func (f *fleet) liftControl(name string) {
-	f.t.Helper()
-	_, err := f.client.Delete(soon(f.t), f.key("control", name))
-	require.NoError(f.t, err)
-}
-
 // resetToEvent3 resets the checkpoint of partition 0, as an operator does while it has an owner. The owner loses the
 // partition.
 func (f *fleet) resetToEvent3() {
@@ -94,11 +74,10 @@ func (f *fleet) resetToEvent3() {
 // existingRecord reads a record from etcd, and requires that it exists.
 func (f *fleet) existingRecord(kind, name string) *mvccpb.KeyValue {
 	f.t.Helper()
-	found, err := f.client.Get(soon(f.t), f.key(kind, name))
-	require.NoError(f.t, err)
-	require.Len(f.t, found.Kvs, 1, "the record %s/%s", kind, name)
+	found := f.findRecord(kind, name)
+	require.NotNil(f.t, found, "the record %s/%s", kind, name)
 
-	return found.Kvs[0]
+	return found
 }
 
 // awaitPartitionOwner waits until a partition has the given owner.
@@ -107,12 +86,6 @@ func (f *fleet) awaitPartitionOwner(partition, owner string) {
 	f.await(owner+" owns partition "+partition, func(s *groups.Snapshot) bool {
 		return s.Ownerships[partition].OwnerID == owner
 	})
-}
-
-// awaitMemberRecords waits until the group has the given number of members.
-func (f *fleet) awaitMemberRecords(n int) *groups.Snapshot {
-	f.t.Helper()
-	return f.await("the group has the expected members", func(s *groups.Snapshot) bool { return len(s.Members) == n })
 }
 
 // pollUntil waits for a condition that no signal announces. Unlike require.Eventually, it calls isMet on the test's

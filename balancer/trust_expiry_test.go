@@ -47,7 +47,7 @@ func TestTrustExpiry_PartitionMovesAfterRecovery(t *testing.T) {
 		// b joins shortly before a renews its lease.
 		term := a.awaitMomentBeforeRenewal()
 		b.run()
-		f.awaitJoined(2)
+		f.awaitMembers(2)
 
 		// The trust of a expires during the rebalance delay, and so before its new assignment arrives.
 		a.expireTrustUntilRenewal(term)

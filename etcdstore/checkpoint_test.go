@@ -75,7 +75,7 @@ func TestCheckpoint_CoalescesQueuedWrites(t *testing.T) {
 	}
 
 	// The network recovers, and all calls succeed.
-	d.road.Deliver()
+	d.route.Deliver()
 	require.NoError(t, calls.Wait())
 
 	// etcd has received only four of the checkpoints, and the last call has won.

@@ -23,7 +23,7 @@ import (
 type distant struct {
 	*Store
 
-	road   *network.Route
+	route  *network.Route
 	sent   *network.TxnCounter // what the store has sent
 	server *network.TxnCounter // what etcd has received and applied
 	direct *clientv3.Client    // without faults
@@ -45,8 +45,8 @@ func startDistantFor(t *testing.T, ttl time.Duration) *distant {
 	cluster, server := network.StartEtcd(t)
 
 	d := &distant{sent: network.NewTxnCounter(), server: server, direct: cluster.Client(t), group: harness.Group(t)}
-	d.road = network.NewRoute(t, cluster, d.sent.OnClient)
-	d.Store = startStore(t, d.road.Client, harness.StartKeeper(t, d.direct, ttl))
+	d.route = network.NewRoute(t, cluster, d.sent.OnClient)
+	d.Store = startStore(t, d.route.Client, harness.StartKeeper(t, d.direct, ttl))
 	d.near = startWithKeeper(t, d.direct)
 
 	return d
@@ -67,7 +67,7 @@ func (d *distant) beginClaim(t *testing.T, partitions []string, options *ClaimOp
 // cut makes the network hold the store's requests.
 func (d *distant) cut() {
 	d.sentBeforeCut = d.sent.IDs()
-	d.road.Hold(d.session.Txn)
+	d.route.Hold(d.session.Txn)
 }
 
 // awaitHeld waits until the network holds the requests for at least n records, and returns the IDs of those records.
@@ -78,7 +78,7 @@ func (d *distant) awaitHeld(t *testing.T, n int) []string {
 	})
 
 	held := slices.DeleteFunc(d.sent.IDs(), func(id string) bool { return slices.Contains(d.sentBeforeCut, id) })
-	d.road.AwaitHeld(t, held)
+	d.route.AwaitHeld(t, held)
 
 	return held
 }
@@ -88,7 +88,7 @@ func (d *distant) holdResponses() {
 	d.appliedBeforeHold = d.server.Sum(d.server.IDs()).Applied
 
 	var once sync.Once
-	d.sent.SetHooks(func(*pb.TxnRequest) { once.Do(d.road.Proxy.CutToClient) }, nil)
+	d.sent.SetHooks(func(*pb.TxnRequest) { once.Do(d.route.Proxy.CutToClient) }, nil)
 }
 
 // awaitApplied waits until etcd has applied n claims or checkpoints since holdResponses.
@@ -106,10 +106,10 @@ func (d *distant) awaitApplied(t *testing.T, n int) {
 
 // breakConnection loses the responses that the network holds. The store reconnects without faults, and resends the
 // requests that it is waiting for. Held requests still reach etcd after deliverHeld.
-func (d *distant) breakConnection() { d.road.LoseConnection() }
+func (d *distant) breakConnection() { d.route.LoseConnection() }
 
 // deliverHeld delivers what the network holds, and ends the fault.
-func (d *distant) deliverHeld() { d.road.Deliver() }
+func (d *distant) deliverHeld() { d.route.Deliver() }
 
 // ownershipKey returns the key of a partition's ownership record.
 func (d *distant) ownershipKey(partition string) string {

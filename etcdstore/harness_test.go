@@ -110,11 +110,11 @@ func requireKept(t *testing.T, s *Store, group tenure.Group, partitions ...strin
 		require.Contains(t, all, id)
 	}
 
-	requireNobodyIdle(t, s, group)
+	requireStoreMatchesEtcd(t, s, group)
 }
 
-// requireNobodyIdle requires that the store and etcd agree on the group's ownerships.
-func requireNobodyIdle(t *testing.T, s *Store, group tenure.Group) {
+// requireStoreMatchesEtcd requires that the store and etcd agree on the group's ownerships.
+func requireStoreMatchesEtcd(t *testing.T, s *Store, group tenure.Group) {
 	t.Helper()
 	listed, err := s.ListOwnership(harness.Context(t), group)
 	require.NoError(t, err)

@@ -131,7 +131,7 @@ func TestLimits_OnlyDecrease(t *testing.T) {
 	})
 	require.NoError(t, errors.Join(errs...))
 	require.Equal(t, partitions, idsOf(slices.Concat(won...)))
-	requireNobodyIdle(t, s, group)
+	requireStoreMatchesEtcd(t, s, group)
 
 	require.LessOrEqual(t, opsLimit(s), 5)
 	require.GreaterOrEqual(t, opsLimit(s), 2)

@@ -41,7 +41,7 @@ func TestClaim_LostResponseResolvedByRetry(t *testing.T) {
 	require.Equal(t, len(partitions), received.Applied)
 
 	// The fences are those of the first copies.
-	requireNobodyIdle(t, d.Store, d.group)
+	requireStoreMatchesEtcd(t, d.Store, d.group)
 	require.NoError(t, claim.won[99].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
@@ -66,7 +66,7 @@ func TestClaim_OutcomeUnknownWhenCanceled(t *testing.T) {
 	// The network recovers, and an audit deletes the records.
 	d.deliverHeld()
 	awaitOwnerships(t, d.near, d.group, 0)
-	requireNobodyIdle(t, d.Store, d.group)
+	requireStoreMatchesEtcd(t, d.Store, d.group)
 }
 
 // A call that is canceled between its transactions returns the claims that it has won, together with the error.
@@ -85,7 +85,7 @@ func TestClaim_PartialSuccessReturnsWinnersAndError(t *testing.T) {
 	answered, held := cut.await(t)
 
 	// The caller gives up. The cancellation does not reach etcd.
-	d.road.DropWrites()
+	d.route.DropWrites()
 	err := claim.giveUp()
 	require.Len(t, claim.won, len(answered))
 	require.ErrorIs(t, err, context.Canceled)
@@ -231,7 +231,7 @@ func (d *distant) cutMidCall(allowed int) *midCallCut {
 func (c *midCallCut) await(t *testing.T) (answered, held []string) {
 	t.Helper()
 	<-c.isStuck
-	c.store.road.AwaitHeld(t, c.held)
+	c.store.route.AwaitHeld(t, c.held)
 
 	return c.answered, c.held
 }

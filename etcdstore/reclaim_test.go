@@ -212,7 +212,7 @@ func TestReclaim_ForgetsOldCluster(t *testing.T) {
 
 	// The owner starts afresh.
 	again := claimAll(t, s, group, "owner", harness.Partitions(5))
-	requireNobodyIdle(t, s, group)
+	requireStoreMatchesEtcd(t, s, group)
 	for _, claim := range again {
 		_, found, err := claim.StartCheckpoint()
 		require.NoError(t, err)
