@@ -16,105 +16,126 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
-func mustAcquire(t *testing.T) *Lock {
-	t.Helper()
-	l, err := AcquireLock()
-	require.NoError(t, err)
-	t.Cleanup(l.Release)
-	return l
+// A lock stays held after its creator has closed it, until the last child that inherited it has died.
+func TestIsDead_TrueAfterLastHolderIsKilled(t *testing.T) {
+	victim := startHolder(t)
+	bystander := startHolder(t)
+	require.False(t, IsDead(victim.lock), "a child has inherited the lock")
+
+	victim.kill()
+	require.True(t, IsDead(victim.lock))
+	require.False(t, IsDead(bystander.lock))
 }
 
-// process starts a process that inherits a lock, and closes this process's copy.
-//
-// Its callers must not be parallel. Between fork and exec, the child holds the locks of all other tests too.
-func process(t *testing.T) (name string, child *exec.Cmd, input io.Closer) {
-	t.Helper()
-	l := mustAcquire(t)
-	child = testkit.Command("cat")
-	child.ExtraFiles = []*os.File{l.File()}
-	input, err := child.StdinPipe()
-	require.NoError(t, err)
-	require.False(t, IsDead(l.Name()))
-	require.NoError(t, child.Start())
-	t.Cleanup(func() { _ = child.Process.Kill() })
-	require.NoError(t, l.File().Close())
-	return l.Name(), child, input
+// A process that exits without releasing its lock is dead too, even if it reports success.
+func TestIsDead_TrueAfterLastHolderExits(t *testing.T) {
+	holder := startHolder(t)
+
+	holder.exit()
+	require.True(t, IsDead(holder.lock))
+
+	// Asking does not use up the proof.
+	require.True(t, IsDead(holder.lock))
 }
 
-func TestIsDead_TrueAfterAllLockHoldersExit(t *testing.T) {
-	killed, child, _ := process(t)
-	ended, ending, input := process(t)
-	require.False(t, IsDead(killed), "a child has inherited the lock")
-	require.NoError(t, child.Process.Kill())
-	require.Error(t, child.Wait())
-	require.True(t, IsDead(killed))
-	require.False(t, IsDead(ended))
-	require.NoError(t, input.Close())
-	require.NoError(t, ending.Wait())
-	require.True(t, IsDead(ended))
-	require.True(t, IsDead(ended), "asking changes nothing")
-}
-
+// A paused process responds to nothing, but may resume and act as the owner.
 func TestIsDead_FalseForPausedProcess(t *testing.T) {
-	name, child, _ := process(t)
-	require.NoError(t, child.Process.Signal(syscall.SIGSTOP))
-	var state syscall.WaitStatus
-	_, err := syscall.Wait4(child.Process.Pid, &state, syscall.WUNTRACED, nil)
-	require.NoError(t, err)
-	require.True(t, state.Stopped())
-	require.False(t, IsDead(name))
+	holder := startHolder(t)
+
+	holder.pause()
+	require.False(t, IsDead(holder.lock))
 }
 
-// Without the file, the process may have run on another machine.
+// Without the file, the process may be running on another machine.
 func TestIsDead_FalseWithoutFile(t *testing.T) {
 	t.Parallel()
-	l := mustAcquire(t)
-	for _, name := range []string{"", "elsewhere", "../shm/" + prefix + l.Name()} {
+
+	// A name comes from etcd, so it must not be able to lead to another lock's file either.
+	pathToOtherLock := "../shm/" + prefix + abandonedLock(t).Name()
+	for _, name := range []string{"", "elsewhere", pathToOtherLock} {
 		require.False(t, IsDead(name), name)
 	}
-	l.Release()
-	require.False(t, IsDead(l.Name()))
 }
 
-// A cleaner has deleted the file of a live process, and something else has its name now. That is no proof of death, and
-// neither the cleanup nor the lock's release touches it.
+// A process that has released its lock may still be running.
+func TestIsDead_FalseAfterRelease(t *testing.T) {
+	t.Parallel()
+
+	lock := liveLock(t)
+	lock.Release()
+	require.False(t, IsDead(lock.Name()))
+}
+
+// A copy of another machine's file can have the device and the inode of the original by chance. It is unlocked here,
+// although its process may be alive there (G2).
+func TestIsDead_FalseForFileOfAnotherMachine(t *testing.T) {
+	t.Parallel()
+
+	// An unlocked file gets the name that it would have on a machine with another boot ID.
+	local := abandonedLock(t).Name()
+	foreign := nameOf(rand.Text(), []byte("another boot ID"), find(local))
+	require.NoError(t, os.Rename(path(local), path(foreign)))
+	t.Cleanup(func() { _ = os.Remove(path(foreign)) })
+
+	require.False(t, IsDead(foreign))
+}
+
+// Only the original file can prove a death. If any unlocked file with a lock's name did, a successor would revoke the
+// lease of a live process (G2). Nor may Tenure modify or delete such a file, because it has not created it.
 func TestLock_IgnoresAndPreservesForeignFiles(t *testing.T) {
 	t.Parallel()
-	dead := func(t *testing.T) string {
-		t.Helper()
-		l := mustAcquire(t)
-		require.NoError(t, l.File().Close())
-		require.True(t, IsDead(l.Name()))
-		return path(l.Name())
-	}
-	for name, plant := range map[string]func(t *testing.T, at string) error{
-		"a copy":   func(_ *testing.T, at string) error { return os.WriteFile(at, nil, made) },
-		"a secret": func(_ *testing.T, at string) error { return os.WriteFile(at, []byte("secret"), foundDead) },
-		"a folder": func(_ *testing.T, at string) error { return os.Mkdir(at, 0o700) },
-		"a pipe":   func(_ *testing.T, at string) error { return syscall.Mkfifo(at, made) },
 
-		"a hard link to a dead lock":     func(t *testing.T, at string) error { return os.Link(dead(t), at) },
-		"a symbolic link to a dead lock": func(t *testing.T, at string) error { return os.Symlink(dead(t), at) },
-		"a dead lock that was renamed":   func(t *testing.T, at string) error { return os.Rename(dead(t), at) },
+	// The files are old enough for a cleanup.
+	for name, plant := range map[string]func(t *testing.T, file string){
+		"a copy": func(t *testing.T, file string) {
+			require.NoError(t, os.WriteFile(file, nil, made))
+			makeOld(t, file)
+		},
+		"a secret": func(t *testing.T, file string) {
+			require.NoError(t, os.WriteFile(file, []byte("secret"), foundDead))
+			makeOld(t, file)
+		},
+		"a folder": func(t *testing.T, file string) {
+			require.NoError(t, os.Mkdir(file, 0o700))
+			makeOld(t, file)
+		},
+		"a pipe": func(t *testing.T, file string) {
+			require.NoError(t, syscall.Mkfifo(file, made))
+			makeOld(t, file)
+		},
+		"a symbolic link to a dead lock": func(t *testing.T, file string) {
+			require.NoError(t, os.Symlink(path(abandonedLock(t).Name()), file))
+			makeOld(t, file)
+		},
+		"a dead lock that was renamed": func(t *testing.T, file string) {
+			require.NoError(t, os.Rename(path(abandonedLock(t).Name()), file))
+			makeOld(t, file)
+		},
+
+		// This one must stay new. It shares its times with a real lock, which any cleanup would change if it were old.
+		"a hard link to a dead lock": func(t *testing.T, file string) {
+			require.NoError(t, os.Link(path(abandonedLock(t).Name()), file))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			alive := mustAcquire(t)
-			at := path(alive.Name())
-			require.NoError(t, os.Remove(at))
-			require.NoError(t, plant(t, at))
-			t.Cleanup(func() { _ = os.Remove(at) })
-			old := unix.NsecToTimeval(time.Now().Add(-2 * staleAge).UnixNano())
-			if name != "a hard link to a dead lock" { // It shares its times with a real lock, which cleanups may change.
-				require.NoError(t, unix.Lutimes(at, []unix.Timeval{old, old}))
-			}
-			before, err := os.Lstat(at)
+
+			// Another program deletes the file of a live process, and something else gets its name.
+			lock := liveLock(t)
+			file := path(lock.Name())
+			require.NoError(t, os.Remove(file))
+			t.Cleanup(func() { _ = os.Remove(file) })
+			plant(t, file)
+			before, err := os.Lstat(file)
 			require.NoError(t, err)
 
-			require.False(t, IsDead(alive.Name()))
-			deleteIfStale(alive.Name())
-			alive.Release()
-			after, err := os.Lstat(at)
+			// The new file is not locked, but that proves nothing.
+			require.False(t, IsDead(lock.Name()))
+
+			// Neither a cleanup nor the release of the lock touches it.
+			deleteIfStale(lock.Name())
+			lock.Release()
+			after, err := os.Lstat(file)
 			require.NoError(t, err)
 			require.Equal(t, before.Mode(), after.Mode())
 			require.Equal(t, before.ModTime(), after.ModTime())
@@ -122,44 +143,127 @@ func TestLock_IgnoresAndPreservesForeignFiles(t *testing.T) {
 	}
 }
 
-// A copy on another machine can have the device and the inode of the original by chance.
-func TestIsDead_FalseForFileOfAnotherMachine(t *testing.T) {
-	t.Parallel()
-	l := mustAcquire(t)
-	require.NoError(t, l.File().Close())
-	require.True(t, IsDead(l.Name()))
-	elsewhere := nameOf(rand.Text(), []byte("another boot ID"), find(l.Name()))
-	require.NoError(t, os.Rename(path(l.Name()), path(elsewhere)))
-	t.Cleanup(func() { _ = os.Remove(path(elsewhere)) })
-	require.False(t, IsDead(elsewhere))
-}
-
+// Other programs may use the same prefix. Their files stay, even with the age and the permissions of a stale lock.
 func TestCleanup_IgnoresSimilarNames(t *testing.T) {
 	t.Parallel()
-	old := time.Now().Add(-2 * staleAge)
+
 	for _, name := range []string{"etcd-password-" + rand.Text(), rand.Text()} {
 		require.NoError(t, os.WriteFile(path(name), nil, foundDead))
 		t.Cleanup(func() { _ = os.Remove(path(name)) })
-		require.NoError(t, os.Chtimes(path(name), old, old))
+		makeOld(t, path(name))
+
 		deleteIfStale(name)
 		require.FileExists(t, path(name))
 	}
 }
 
+// A file is deleted only once its process has been known to be dead for a day. Its age alone shows only when the
+// process started.
 func TestCleanup_DeletesOldFilesOfDeadProcesses(t *testing.T) {
 	t.Parallel()
-	alive, recent, old := mustAcquire(t), mustAcquire(t), mustAcquire(t)
-	before := time.Now().Add(-2 * staleAge)
-	for _, l := range []*Lock{alive, old} {
-		require.NoError(t, os.Chtimes(path(l.Name()), before, before))
-	}
-	require.NoError(t, recent.File().Close())
-	require.NoError(t, old.File().Close())
+
+	// Two processes started long ago, and one of them is dead. A third one has just started and died.
+	oldAndAlive := liveLock(t).Name()
+	oldAndDead := abandonedLock(t).Name()
+	newAndDead := abandonedLock(t).Name()
+	makeOld(t, path(oldAndAlive))
+	makeOld(t, path(oldAndDead))
+
+	// The first cleanup keeps the proof: the old process may have died just now, and its successor is about to ask.
 	deleteStale(math.MaxInt)
-	require.True(t, IsDead(old.Name()), "it may have died just now, and its successor is about to ask")
-	require.NoError(t, os.Chtimes(path(old.Name()), before, before))
+	require.True(t, IsDead(oldAndDead))
+
+	// Days pass for that file, and the next cleanup deletes it and no other.
+	makeOld(t, path(oldAndDead))
 	deleteStale(math.MaxInt)
-	require.FileExists(t, path(alive.Name()))
-	require.FileExists(t, path(recent.Name()))
-	require.NoFileExists(t, path(old.Name()))
+	require.NoFileExists(t, path(oldAndDead))
+	require.FileExists(t, path(oldAndAlive))
+	require.FileExists(t, path(newAndDead))
+}
+
+// liveLock returns a lock that this process holds until the test ends.
+func liveLock(t *testing.T) *Lock {
+	t.Helper()
+
+	lock, err := AcquireLock()
+	require.NoError(t, err)
+	t.Cleanup(lock.Release)
+
+	return lock
+}
+
+// abandonedLock returns a lock whose file was closed but not deleted, as after a crash.
+func abandonedLock(t *testing.T) *Lock {
+	t.Helper()
+
+	lock := liveLock(t)
+	require.NoError(t, lock.File().Close())
+	require.True(t, IsDead(lock.Name()))
+
+	return lock
+}
+
+// makeOld dates a file back by twice staleAge. It does not follow a symbolic link.
+func makeOld(t *testing.T, file string) {
+	t.Helper()
+
+	old := unix.NsecToTimeval(time.Now().Add(-2 * staleAge).UnixNano())
+	require.NoError(t, unix.Lutimes(file, []unix.Timeval{old, old}))
+}
+
+// lockHolder is a child process that is the only holder of a lock.
+type lockHolder struct {
+	t     *testing.T
+	lock  string // its name
+	cmd   *exec.Cmd
+	input io.Closer
+}
+
+// startHolder starts a process that inherits a lock, and closes this process's copy.
+//
+// Its callers must not be parallel. Between fork and exec, the child holds the locks of all other tests too.
+func startHolder(t *testing.T) *lockHolder {
+	t.Helper()
+
+	lock := liveLock(t)
+	require.False(t, IsDead(lock.Name()))
+
+	cmd := testkit.Command("cat")
+	cmd.ExtraFiles = []*os.File{lock.File()}
+	input, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Process.Kill() })
+
+	require.NoError(t, lock.File().Close())
+
+	return &lockHolder{t: t, lock: lock.Name(), cmd: cmd, input: input}
+}
+
+// kill sends SIGKILL, and waits until the process has died.
+func (h *lockHolder) kill() {
+	h.t.Helper()
+
+	require.NoError(h.t, h.cmd.Process.Kill())
+	require.Error(h.t, h.cmd.Wait())
+}
+
+// exit makes the process exit successfully, and waits for that.
+func (h *lockHolder) exit() {
+	h.t.Helper()
+
+	require.NoError(h.t, h.input.Close())
+	require.NoError(h.t, h.cmd.Wait())
+}
+
+// pause sends SIGSTOP, and waits until the process has stopped.
+func (h *lockHolder) pause() {
+	h.t.Helper()
+
+	require.NoError(h.t, h.cmd.Process.Signal(syscall.SIGSTOP))
+
+	var status syscall.WaitStatus
+	_, err := syscall.Wait4(h.cmd.Process.Pid, &status, syscall.WUNTRACED, nil)
+	require.NoError(h.t, err)
+	require.True(h.t, status.Stopped())
 }
