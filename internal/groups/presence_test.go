@@ -115,7 +115,7 @@ func TestJoin_RejectsInvalidMember(t *testing.T) {
 	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
 }
 
-// TestJoin_RejectsLiveDuplicate joins with the owner id of a live process. Renewals of its lease show that it is alive.
+// A process cannot join with the owner ID of a live one. Renewals of that one's lease show that it is alive, although
 // etcd reports the TTL only in whole seconds, which hardly ever change for a short lease.
 func TestJoin_RejectsLiveDuplicate(t *testing.T) {
 	t.Parallel()
@@ -131,9 +131,15 @@ func TestJoin_RejectsLiveDuplicate(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			for !refusesDuplicate(t, test.cluster.Client(t), test.ttl) {
-				t.Log("the first process lost its lease meanwhile, which tells nothing: once more")
+
+			// On a busy machine, a short lease can expire during the scenario. The owner ID is then free.
+			const tries = 10
+			for range tries {
+				if refusesDuplicate(t, test.cluster.Client(t), test.ttl) {
+					return
+				}
 			}
+			t.Fatalf("the first process lost its lease in all %d tries", tries)
 		})
 	}
 }
@@ -142,8 +148,11 @@ func TestJoin_RejectsLiveDuplicate(t *testing.T) {
 // meantime, which can happen on a busy machine.
 func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) bool {
 	t.Helper()
+
 	group := harness.Group(t)
 	group.Name = rand.Text()
+
+	// The first process joins, and keeps renewing its lease.
 	first := startMember(t, client, ttl)
 	term, err := first.Store.Session.Keeper.Term(harness.Context(t))
 	require.NoError(t, err)
@@ -151,6 +160,8 @@ func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) 
 	join(t, first, group, memberNamed("a", "first"))
 	key := first.Store.Session.Keys.Key(group, record.KindMember, "a")
 	before := recordAt(t, client, key)
+
+	// The second one tries to join with the same owner ID.
 	second := startMember(t, client, 10*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -159,11 +170,14 @@ func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) 
 	if term.Err() != nil {
 		return false
 	}
+
+	// It is told which process has the owner ID.
 	require.ErrorIs(t, err, ErrOwnerInUse)
 	var inUse *OwnerInUseError
 	require.ErrorAs(t, err, &inUse)
 	require.Equal(t, memberNamed("a", "first"), inUse.Member)
 	require.Equal(t, before, after, "the record is untouched")
+
 	return true
 }
 
