@@ -1,63 +1,74 @@
 package main
 
 import (
-	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// deafBeater is a beater that ignores SIGTERM, and keeps running when its checkpoints are no longer read.
-var deafBeater = "trap '' TERM PIPE\n" + strings.Replace(beater, "trap 'draining=yes' TERM", "", 1)
-
-// A process that is killed and restarted with the same owner ID keeps its partitions, and starts workers long before
-// its old lease would have expired.
+// A process that is killed and restarted with the same owner ID keeps its partitions, and does not wait for its old
+// lease to expire (G6).
 func TestRun_RestartAfterCrashResumesImmediately(t *testing.T) {
 	t.Parallel()
+
+	// Two processes share four partitions. Their leases outlast every wait of this test.
 	f := newFleet(t, 4)
 	f.ttl = endlessTTL
-	other := f.run("--owner-id", "other", "--", "sh", "-c", beater)
+	other := f.runScript(beater, "--owner-id", "other")
 	f.awaitBeats(nil)
-	r := f.run("--owner-id", "crashing", "--", "sh", "-c", beater)
-	r.logged("worker started", 2)
-	fences := f.awaitBeats(nil)
+	crashing := f.runScript(beater, "--owner-id", "crashing")
+	crashing.logged("worker started", 2)
+	fencesBefore := f.awaitBeats(nil)
+
 	for range 3 {
-		r.signal(syscall.SIGKILL)
-		_ = r.ended() // It was killed.
-		r = f.run("--owner-id", "crashing", "--", "sh", "-c", beater)
-		r.logged("worker started", 2)
-		r.logged("process is dead, releasing its partitions", 1)
+		// One process is killed, and its workers exit.
+		crashing.signal(syscall.SIGKILL)
+		_ = crashing.ended() // It was killed.
+
+		// Its successor finds that it is dead, revokes its lease, and starts two workers again.
+		crashing = f.runScript(beater, "--owner-id", "crashing")
+		crashing.logged("worker started", 2)
+		crashing.logged("process is dead, releasing its partitions", 1)
 	}
-	kept := 0
+
+	// The other process's workers still run under their original claims.
+	unchanged := 0
 	for id, fence := range f.awaitBeats(nil) {
-		if fence == fences[id] {
-			kept++
+		if fence == fencesBefore[id] {
+			unchanged++
 		}
 	}
-	require.Equal(t, 2, kept, "the partitions of the other process have not moved")
-	for _, r := range []*runner{r, other} {
-		r.signal(syscall.SIGTERM)
-		require.NoError(t, r.ended())
-	}
+	require.Equal(t, 2, unchanged, "partitions that have kept their fences")
+
+	crashing.terminate()
+	other.terminate()
 	f.requireOneAtATime()
 }
 
-// A process counts as alive while it is paused, and also while one of its workers runs.
+// A process counts as alive while it is paused, and even after its death while one of its workers runs. If a successor
+// revoked its lease then, two workers would run for the same partition (G2).
 func TestRun_NoTakeoverFromRunningWorkers(t *testing.T) {
 	t.Parallel()
+
 	for name, signal := range map[string]syscall.Signal{"paused": syscall.SIGSTOP, "killed": syscall.SIGKILL} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+
 			f := newFleet(t, 2)
-			f.ttl = 5 * runTTL // The second process must start before the lease of the first one ends.
-			first := f.run("--owner-id", "same", "--", "sh", "-c", deafBeater)
-			fences := f.awaitBeats(nil)
+			f.ttl = 5 * runTTL // The second process must start before the lease of the first one expires.
+			first := f.runScript(deafBeater, "--owner-id", "same")
+			firstFences := f.awaitBeats(nil)
+
+			// The process stops renewing its lease. Its workers continue, and its guard holds the liveness lock.
 			first.signal(signal)
-			second := f.run("--owner-id", "same", "--", "sh", "-c", beater)
-			f.awaitBeats(fences)
-			second.signal(syscall.SIGTERM)
-			require.NoError(t, second.ended())
+
+			// A second process starts with the same owner ID, and eventually gets the partitions.
+			second := f.runScript(beater, "--owner-id", "same")
+			f.awaitBeats(firstFences)
+			second.terminate()
+
+			// It has waited for the lease to expire, so the old workers were gone.
 			require.Contains(t, second.stderr.String(), "owner id in use")
 			f.requireOneAtATime()
 		})
