@@ -14,46 +14,6 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// forEachClient runs a test for each of the clients that the build tags select.
-func forEachClient(t *testing.T, test func(*testing.T, client)) {
-	t.Helper()
-	for _, c := range selectedClients {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			c.command(t) // A first installation takes minutes, in which the hub would build up a backlog.
-			test(t, c)
-		})
-	}
-}
-
-func TestFleet_StartJoinKillOutageAndStop(t *testing.T) {
-	t.Parallel()
-	forEachClient(t, func(t *testing.T, client client) {
-		t.Helper()
-		f := newFleet(t, 4)
-		if client.name == java.name || client.name == javascript.name {
-			f.expiration = reopenExpiration
-		}
-		a := f.serve("a", client)
-		f.awaitBalanced(a)
-		b := f.serve("b", client)
-		f.awaitBalanced(a, b)
-
-		f.etcd.Node(0).Stop()
-		<-time.After(outage)
-		f.etcd.Node(0).Restart()
-		f.verify() // Handlers catch up with the events of the outage.
-		f.awaitBalanced(a, b)
-
-		a.kill()
-		f.awaitBalanced(b)
-
-		f.verify()
-		b.stop()
-		require.Zero(t, f.count(record.KindOwnership), "ownerships after the last consumer has stopped")
-	})
-}
-
 // outage is longer than the TTL of the gateways, so they lose their leases.
 const outage = 15 * time.Second
 
@@ -61,40 +21,85 @@ const outage = 15 * time.Second
 // shortExpiration, it outlasts the outage, and the start of several processes on a busy machine.
 const reopenExpiration = 45 * time.Second
 
+// An unmodified client goes through the life of a group on the gateway. No event is skipped, and no checkpoint moves
+// back.
+func TestFleet_StartJoinKillOutageAndStop(t *testing.T) {
+	t.Parallel()
+	forEachClient(t, func(t *testing.T, client client) {
+		t.Helper()
+
+		f := newFleet(t, 4)
+		if client.name == java.name || client.name == javascript.name {
+			f.expiration = reopenExpiration
+		}
+
+		// The first consumer claims all partitions, and the second one steals half of them.
+		a := f.serve("a", client)
+		f.awaitBalanced(a)
+		b := f.serve("b", client)
+		f.awaitBalanced(a, b)
+
+		// etcd is down until both gateways have lost their leases.
+		f.etcd.Node(0).Stop()
+		<-time.After(outage)
+		f.etcd.Node(0).Restart()
+
+		// The same processes catch up with the events of the outage, and share the partitions again.
+		f.verify()
+		f.awaitBalanced(a, b)
+
+		// One consumer crashes, and the other takes over.
+		a.kill()
+		f.awaitBalanced(b)
+		f.verify()
+
+		// The last one stops, and leaves nothing for a successor to wait for.
+		b.stop()
+		require.Zero(t, f.count(record.KindOwnership), "ownerships after the last consumer has stopped")
+	})
+}
+
 // A process is paused between an event and its checkpoint, and another one takes over. The late checkpoint is rejected,
-// even if the first process owns the partition again by then.
+// even if the first process owns the partition again by then (G3).
 func TestTakeover_PausedProcessNeverRewindsCheckpoint(t *testing.T) {
 	t.Parallel()
 	forEachClient(t, func(t *testing.T, client client) {
 		t.Helper()
+
+		// The process that will be paused has to reopen the partition after each rejection. The others keep their long
+		// expiration, so they can take over only because its lease expires.
 		f := newFleet(t, 1)
 		f.expiration = shortExpiration
 		paused := f.serve("paused", client)
 		f.expiration = time.Hour
+		f.awaitBalanced(paused)
 
-		// The gateway is paused too, as when a machine is suspended, so the takeover waits only for the lease.
-		overtake := func(name string) (event, *consumer) {
-			f.awaitBalanced(paused)
-			held := paused.holdEvent()
-			paused.signalClient(syscall.SIGSTOP)
-			require.NoError(t, paused.process.Signal(syscall.SIGSTOP))
-			other := f.serve(name, client)
-			other.awaitCheckpointAfter(held)
-			require.NoError(t, paused.process.Signal(syscall.SIGCONT))
-			paused.signalClient(syscall.SIGCONT)
-			return held, other
-		}
+		// While it is paused before a checkpoint, a second process takes over and gets past that event.
+		held := paused.holdEvent()
+		paused.suspend()
+		second := f.serve("second", client)
+		second.awaitCheckpointAfter(held)
+		paused.resume()
 
-		held, other := overtake("second")
+		// The late checkpoint arrives while the second process owns the partition.
 		require.Equal(t, http.StatusPreconditionFailed, paused.checkpointHeld(held).Status)
-		other.stop()
+		second.stop()
+		f.awaitBalanced(paused)
 
-		held, other = overtake("third")
-		other.stop()
-		require.Eventually(t, func() bool { return f.count(record.KindOwnership) == 1 }, awaitTimeout, pollInterval,
-			"the paused process claims the partition again")
+		// The same happens with a third process.
+		held = paused.holdEvent()
+		paused.suspend()
+		third := f.serve("third", client)
+		third.awaitCheckpointAfter(held)
+		paused.resume()
+
+		// This time, the first process owns the partition again before the late checkpoint arrives. A fence that compared
+		// only the owner would accept it.
+		third.stop()
+		f.awaitOneRecord(record.KindOwnership, "the paused process claims the partition again")
 		require.Equal(t, http.StatusPreconditionFailed, paused.checkpointHeld(held).Status)
 
+		// The rejection does not stall the partition, and no checkpoint in etcd's history has moved back.
 		f.awaitBalanced(paused)
 		f.verify()
 	})
@@ -103,6 +108,7 @@ func TestTakeover_PausedProcessNeverRewindsCheckpoint(t *testing.T) {
 // Each consumer continues exactly at the checkpoints that the previous one, in another language, has written.
 func TestCheckpoint_ResumedByOtherLanguage(t *testing.T) {
 	t.Parallel()
+
 	f := newFleetAt(t, hubsim.Options{Partitions: 2, Events: 20})
 	f.forbidsRejections = true
 
@@ -127,8 +133,10 @@ func TestCheckpoint_ResumedByOtherLanguage(t *testing.T) {
 	f.verifyOutcome([]string{"0-29", "0-29"})
 }
 
+// Members and clients in different languages use the same records, so they can share one group.
 func TestFleet_MemberPythonAndJavaScriptShareGroup(t *testing.T) {
 	t.Parallel()
+
 	f := newFleet(t, 6)
 	f.expiration = reopenExpiration
 
@@ -149,19 +157,58 @@ func TestFleet_MemberPythonAndJavaScriptShareGroup(t *testing.T) {
 	f.verify()
 }
 
-// A member crashes before it has handled an event. The clients that take over would start at the latest event.
+// A member stores its start position before it handles an event. Otherwise a client that takes over and defaults to the
+// latest event would skip all events since.
 func TestTakeover_ResumesAtMemberStartPosition(t *testing.T) {
 	t.Parallel()
 	forEachClient(t, func(t *testing.T, client client) {
 		t.Helper()
+
 		f := newFleetAt(t, hubsim.Options{Partitions: 1})
 		f.start = "latest"
+
+		// A member starts on an empty partition, and crashes.
 		member := f.member()
-		require.Eventually(t, func() bool { return f.count(record.KindCheckpoint) == 1 }, awaitTimeout, pollInterval,
-			"the member stores its start")
+		f.awaitOneRecord(record.KindCheckpoint, "the member stores its start")
 		member.process.Kill()
+
+		// Events arrive before a client takes over. It must handle all of them.
 		f.hub.Append("0", 20)
 		f.serve("client", client)
 		f.verify()
 	})
+}
+
+// forEachClient runs a test for each of the clients that the build tags select.
+func forEachClient(t *testing.T, test func(*testing.T, client)) {
+	t.Helper()
+	for _, c := range selectedClients {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			c.command(t) // A first installation takes minutes, in which the hub would build up a backlog.
+			test(t, c)
+		})
+	}
+}
+
+// awaitOneRecord waits until the group has exactly one record of a kind.
+func (f *fleet) awaitOneRecord(kind record.Kind, what string) {
+	f.t.Helper()
+	require.Eventually(f.t, func() bool { return f.count(kind) == 1 }, awaitTimeout, pollInterval, what)
+}
+
+// suspend pauses the client and its gateway, as when their machine is suspended. The gateway's lease then expires.
+func (c *consumer) suspend() {
+	c.fleet.t.Helper()
+
+	c.signalClient(syscall.SIGSTOP)
+	require.NoError(c.fleet.t, c.process.Signal(syscall.SIGSTOP))
+}
+
+// resume reverts suspend.
+func (c *consumer) resume() {
+	c.fleet.t.Helper()
+
+	require.NoError(c.fleet.t, c.process.Signal(syscall.SIGCONT))
+	c.signalClient(syscall.SIGCONT)
 }
