@@ -42,6 +42,10 @@ type Config struct {
 	// this.
 	ReadBackOneIn int
 
+	// LateTimeout is how long a handler that has lost its partition waits for etcd to reject its fence. Defaults to
+	// 100 ms. With more, the handler may outlast the stop timeout.
+	LateTimeout time.Duration
+
 	// ClockRate is the rate of the clock that measures trust. Defaults to 1.
 	ClockRate float64
 

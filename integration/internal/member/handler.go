@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -101,7 +102,7 @@ func (r *handlerRun) checkpoint() error {
 		return err
 	}
 	began = r.Now()
-	ctx, cancel := context.WithTimeout(r.p.Owned(), lateTimeout)
+	ctx, cancel := context.WithTimeout(r.p.Owned(), readTimeout)
 	defer cancel()
 	if found, err := r.readCheckpoint(ctx, r.p.ID()); err == nil {
 		r.report(Report{Kind: ReadBack, Sequence: last, Began: began, Found: found})
@@ -156,14 +157,14 @@ func (r *handlerRun) await(ctx context.Context) bool {
 	}
 }
 
-// lateTimeout is short enough for a handler to return within the stop timeout.
-const lateTimeout = 100 * time.Millisecond
+// readTimeout limits a handler's own reads from etcd. It is short enough to return within the stop timeout.
+const readTimeout = 100 * time.Millisecond
 
 // checkpointLate tries to write a checkpoint after ownership was lost, as a paused handler would. The member rejects it
 // locally, so the outcome is known only once etcd has rejected the fence too.
 func (r *handlerRun) checkpointLate() error {
 	result := outcome(r.p.Checkpoint(tenure.At(r.next - 1)))
-	ctx, cancel := context.WithTimeout(context.Background(), lateTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(r.config.LateTimeout, readTimeout))
 	defer cancel()
 	fenced, err := r.Client.Txn(ctx).If(r.p.Fence()).Then(clientv3.OpGet(r.checkpointKey(r.p.ID()))).Commit()
 	if result == OutcomeLost && (err != nil || fenced.Succeeded) {
