@@ -16,34 +16,44 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// Three members handle 64 busy partitions. A fourth one joins, and one of the first three leaves. Every event is
-// handled exactly once, and the partitions of the member that left are handled again within 100 ms of its last drain.
+// When members join and leave, every event is handled exactly once (G5). The partitions of a member that has left are
+// handled again within 100 ms of its last drain (G6).
 func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
+
 	const limit = 100 * time.Millisecond
 	testkit.Within(t, limit, func(t *testing.T) time.Duration {
-		c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 64,
-			func(config *member.Config) { config.TTL = 10 * time.Second }) // A lost lease would repeat events.
-		c.start("a", "b", "c")
-		c.awaitShared("a", "b", "c")
-		c.start("d")
-		c.awaitShared("a", "b", "c", "d")
-		held := c.held("b")
-		c.leave("b")
-		took := c.handoverTime("b", held)
-		c.awaitShared("a", "c", "d")
-		c.leave("a", "c", "d")
-		stats := c.requireGuarantees()
+		// Three members handle 64 busy partitions.
+		group := newProcessGroup(t, startEtcdProcess(t), 64, func(config *member.Config) {
+			config.TTL = 10 * time.Second // A lost lease would repeat events.
+		})
+		group.start("a", "b", "c")
+		group.awaitShared("a", "b", "c")
+
+		// A fourth member joins, and gets partitions from each of them.
+		group.start("d")
+		group.awaitShared("a", "b", "c", "d")
+
+		// One member leaves. The limit applies to this handover.
+		owned := group.held("b")
+		group.leave("b")
+		handover := group.handoverTime("b", owned)
+		group.awaitShared("a", "c", "d")
+
+		// Each release has stored its handler's last position, so no event was handled twice, or would be after a restart.
+		group.leave("a", "c", "d")
+		stats := group.requireGuarantees()
 		require.Zero(t, stats.Repeated, "repeated events")
 		require.Zero(t, stats.NotCheckpointed, "events without a checkpoint")
+
 		t.Logf("%d events handled once each; %d checkpoints; %d partitions handled again %v after the last drain",
-			stats.Events, stats.Checkpoints, len(held), took.Round(time.Millisecond))
-		return took
+			stats.Events, stats.Checkpoints, len(owned), handover.Round(time.Millisecond))
+		return handover
 	})
 }
 
-// Members of four groups are killed one after another, 8 in total, or 20 with -tags integration. Each time, all
-// partitions of the member have a new owner within the TTL and a second.
+// All partitions of a killed member have a new owner within the TTL and a second (G6). The time depends on when the
+// member last renewed its lease, so the test kills 8 members, or 20 with -tags integration, in four groups.
 func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
 	const (
 		groups = 4
@@ -53,146 +63,171 @@ func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
 	if testkit.Integration {
 		kills = 20 / groups
 	}
-	endpoints := etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints()
+	endpoints := startEtcdProcess(t)
+
+	slowestTakeover := func(t *testing.T) time.Duration {
+		group := newProcessGroup(t, endpoints, 16)
+		running := []string{"a", "b", "c"}
+		group.start(running...)
+		group.awaitShared(running...)
+
+		var takeovers []time.Duration
+		for round := range kills {
+			// The oldest member is killed. The others claim its partitions once its lease has expired.
+			victim := running[0]
+			owned := group.held(victim)
+			killedAt := group.signal(victim, syscall.SIGKILL)
+			claimedAt := group.awaitReassigned(victim, owned)
+			takeovers = append(takeovers, (claimedAt - killedAt).Round(time.Millisecond))
+
+			// A member with a new owner ID replaces it.
+			replacement := fmt.Sprintf("%s%d", victim, round)
+			running = append(running[1:], replacement)
+			group.start(replacement)
+			group.awaitShared(running...)
+		}
+
+		// The crashes may have repeated events, but have lost none.
+		group.leave(running...)
+		stats := group.requireGuarantees()
+		require.Zero(t, stats.NotCheckpointed, "events without a checkpoint")
+
+		t.Logf("new owners after %v; %d of %d events handled again", takeovers, stats.Repeated, stats.Events)
+		return slices.Max(takeovers)
+	}
+
 	t.Run("groups", func(t *testing.T) {
 		for i := range groups {
 			t.Run(strconv.Itoa(i), func(t *testing.T) {
 				t.Parallel()
-				testkit.Within(t, limit, func(t *testing.T) time.Duration {
-					c := newProcessGroup(t, endpoints, 16)
-					names := []string{"a", "b", "c"}
-					c.start(names...)
-					c.awaitShared(names...)
-					var took []time.Duration
-					for kill := range kills {
-						victim := names[0]
-						held := c.held(victim)
-						killed := c.signal(victim, syscall.SIGKILL)
-						took = append(took, (c.awaitReassigned(victim, held) - killed).Round(time.Millisecond))
-						names = append(names[1:], fmt.Sprintf("%s%d", victim, kill))
-						c.start(names[len(names)-1])
-						c.awaitShared(names...)
-					}
-					c.leave(names...)
-					stats := c.requireGuarantees()
-					require.Zero(t, stats.NotCheckpointed)
-					t.Logf("new owners after %v; %d of %d events handled again", took, stats.Repeated, stats.Events)
-					return slices.Max(took)
-				})
+				testkit.Within(t, limit, slowestTakeover)
 			})
 		}
 	})
 }
 
-// Two members have 1,024 partitions each. One leaves, and the other handles its partitions within 250 ms of the last
-// drain. The number of transactions, unlike the time, can also be checked on an overloaded machine.
+// When a member with 1,024 partitions leaves, another one handles them within 250 ms of the last drain (G6).
 func TestGroup_HandsOverThousandPartitionsInTime(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
+
 	const (
 		partitions = 1024
 		maxWrites  = partitions / 16
 		limit      = 250 * time.Millisecond
 	)
 	testkit.Within(t, limit, func(t *testing.T) time.Duration {
-		etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
-		c := newProcessGroup(t, etcd.Endpoints(), 2*partitions, func(config *member.Config) {
-			config.TTL, config.Stream.Every, config.Quiet = 10*time.Second, 0, true
+		// Two members have 1,024 partitions each. There are no events, so that only the handover uses CPU time.
+		group := newProcessGroup(t, startEtcdProcess(t), 2*partitions, func(config *member.Config) {
+			config.TTL = 10 * time.Second
+			config.Stream.Every = 0
+			config.Quiet = true
 		})
-		c.start("a", "b")
-		c.awaitShared("a", "b")
-		held := c.held("a")
-		require.Len(t, held, partitions)
-		c.etcd.Stop()
-		before := c.etcd.Revision()
-		c.leave("a")
-		took := c.handoverTime("a", held)
-		after, err := c.client.Get(t.Context(), c.prefix)
-		require.NoError(t, err)
-		c.leave("b")
-		writes := after.Header.Revision - before
-		t.Logf("handled again %v after the last drain, in %d transactions", took.Round(time.Millisecond), writes)
+		group.start("a", "b")
+		group.awaitShared("a", "b")
+		owned := group.held("a")
+		require.Len(t, owned, partitions)
+
+		// The recorder of etcd's history would compete for the CPU too.
+		group.etcd.Stop()
+		revisionBefore := group.etcd.Revision()
+
+		// One member leaves, and the other claims all its partitions.
+		group.leave("a")
+		handover := group.handoverTime("a", owned)
+		writes := group.currentRevision() - revisionBefore
+		group.leave("b")
+
+		// Releases and claims are batched. Unlike the time, that can be checked even on an overloaded machine.
+		t.Logf("handled again %v after the last drain, in %d transactions", handover.Round(time.Millisecond), writes)
 		require.LessOrEqual(t, writes, int64(maxWrites))
-		return took
+		return handover
 	})
 }
 
-// A member is paused until others own all its partitions, and then resumes. It begins no event under its former claims,
-// its late checkpoints are rejected, and handlers do not overlap.
+// A member that was paused for longer than its lease begins no event under its former claims (G2), and cannot write
+// their checkpoints (G3).
 func TestGroup_FencesPausedMember(t *testing.T) {
 	t.Parallel()
-	c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 24)
-	c.start("a", "b", "c")
-	c.awaitShared("a", "b", "c")
-	held := c.held("b")
-	paused := c.signal("b", syscall.SIGSTOP)
-	c.awaitReassigned("b", held)
-	c.awaitHandled()
-	resumed := member.Now()
-	c.signal("b", syscall.SIGCONT)
-	c.awaitShared("a", "b", "c")
-	c.leave("a", "b", "c")
 
-	stats := c.requireGuarantees()
-	require.Zero(t, stats.NotCheckpointed)
+	// A late checkpoint counts as rejected only once etcd has responded, which can take long on a busy machine.
+	group := newProcessGroup(t, startEtcdProcess(t), 24, func(config *member.Config) {
+		config.LateTimeout = awaitTimeout
+	})
+	group.start("a", "b", "c")
+	group.awaitShared("a", "b", "c")
+
+	// One member is paused until the others own and handle all its partitions.
+	owned := group.held("b")
+	pausedAt := group.signal("b", syscall.SIGSTOP)
+	group.awaitReassigned("b", owned)
+	group.awaitHandled()
+
+	// It resumes. Its handlers try to write their last checkpoints, and it gets a share again.
+	resumedAt := member.Now()
+	group.signal("b", syscall.SIGCONT)
+	group.awaitHandlersReturned("b", resumedAt)
+	group.awaitShared("a", "b", "c")
+
+	// Handlers have not overlapped, and only owners have written checkpoints.
+	group.leave("a", "b", "c")
+	stats := group.requireGuarantees()
+	require.Zero(t, stats.NotCheckpointed, "events without a checkpoint")
+
+	// After the pause, the member has handled only partitions that it has claimed since.
+	handled := group.reportsOf("b", member.Handled)
+	formerFences := lastFencesBefore(handled, resumedAt)
+	for _, event := range handled {
+		if event.Began >= resumedAt {
+			require.Greater(t, event.Fence, formerFences[event.Partition], "an event under a former claim")
+		}
+	}
+
+	// No late checkpoint has succeeded. On a busy machine, the member may also have lost trust at another time, while etcd
+	// still had its ownerships. Such outcomes are unknown.
 	rejected := 0
-	for _, r := range c.reports["b"] {
-		switch {
-		case r.Kind == member.LateCheckpoint && r.Outcome == member.OutcomeLost:
+	for _, late := range group.reportsOf("b", member.LateCheckpoint) {
+		require.Contains(t, []string{member.OutcomeLost, member.OutcomeUnknown}, late.Outcome,
+			"checkpoint %d of partition %s", late.Sequence, late.Partition)
+		if late.Outcome == member.OutcomeLost {
 			rejected++
-		case r.Kind == member.LateCheckpoint: // There was no response in time.
-			require.Equal(t, member.OutcomeUnknown, r.Outcome, "checkpoint %d of partition %s", r.Sequence, r.Partition)
-		case r.Kind == member.Handled && r.Began >= resumed:
-			// After the pause, it handles only partitions that it has claimed since.
-			require.Greater(t, r.Fence, fenceBefore(c.reports["b"], r.Partition, resumed), "an event under a former claim")
 		}
 	}
-	require.Positive(t, rejected, "late checkpoints")
+	require.Positive(t, rejected, "rejected late checkpoints")
+
 	t.Logf("paused for %v; %d late checkpoints rejected; %d of %d events handled again; %d checkpoints",
-		(resumed - paused).Round(time.Millisecond), rejected, stats.Repeated, stats.Events, stats.Checkpoints)
+		(resumedAt - pausedAt).Round(time.Millisecond), rejected, stats.Repeated, stats.Events, stats.Checkpoints)
 }
 
-// fenceBefore returns the last fence under which a partition's events were handled before a time, or 0 if there is
-// none.
-func fenceBefore(reports []member.Report, partition string, before time.Duration) (fence int64) {
-	for _, r := range reports {
-		if r.Partition == partition && r.Kind == member.Handled && r.Began < before {
-			fence = r.Fence
-		}
-	}
-	return fence
-}
-
-// Handlers ignore their contexts, and a paused member resumes. The checks find the events that it begins without trust.
-// The guarantees that do not depend on handlers still hold.
+// This is the control experiment for TestGroup_FencesPausedMember. If handlers ignore their contexts, the checker must
+// report a violation of G2. Otherwise the tests that rely on it would prove nothing.
 func TestChecker_DetectsIgnoredContexts(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
-	c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 24, func(config *member.Config) {
-		config.IgnoreContext = true
-	})
-	c.start("a", "b")
-	c.awaitShared("a", "b")
-	held := c.held("b")
-	c.signal("b", syscall.SIGSTOP)
-	c.awaitReassigned("b", held)
-	c.awaitHandled()
-	c.signal("b", syscall.SIGCONT)
-	late := 0
-	c.await("an event begins without trust", func() bool {
-		late = 0
-		for _, tenures := range checker.TenuresOf(c.reports) {
-			for _, tenure := range tenures {
-				late += len(tenure.Untrusted())
-			}
-		}
-		return late > 0
-	})
-	t.Logf("%d events began without trust", late)
-	for _, process := range c.members {
-		process.Kill() // waits for its reports
+
+	group := newProcessGroup(t, startEtcdProcess(t), 24, func(config *member.Config) { config.IgnoreContext = true })
+	group.start("a", "b")
+	group.awaitShared("a", "b")
+
+	// One member is paused until the other owns and handles all its partitions.
+	owned := group.held("b")
+	group.signal("b", syscall.SIGSTOP)
+	group.awaitReassigned("b", owned)
+	group.awaitHandled()
+
+	// It resumes, and its handlers continue although its lease has expired.
+	group.signal("b", syscall.SIGCONT)
+	t.Logf("%d events began without trust", group.awaitUntrustedEvents())
+
+	// These handlers would never stop. Kill waits for a member's last reports.
+	for _, process := range group.members {
+		process.Kill()
 	}
-	_, violations := checker.Check(c.run())
+
+	// The checker finds those events.
+	_, violations := checker.Check(group.run())
 	require.NotEmpty(t, violations.Of(checker.Trusted))
+
+	// The guarantees that do not depend on handlers still hold.
 	for _, check := range []string{
 		checker.OneOwner, checker.Fenced, checker.Covered, checker.Forward, checker.Acknowledged,
 	} {
@@ -200,29 +235,114 @@ func TestChecker_DetectsIgnoredContexts(t *testing.T) {
 	}
 }
 
-// The leader of a three-node etcd is disconnected from its peers while partitions move to a new member. Clients can
-// still reach it. All guarantees hold, and all partitions are handled again.
+// An etcd leader that has lost its peers still accepts requests for a while, but can commit none. All guarantees hold
+// even if that happens in the middle of a rebalance.
 func TestGroup_SurvivesLeaderIsolationDuringMoves(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
+
 	etcd := etcdtest.StartProcesses(t, 3)
-	c := newProcessGroup(t, etcd.Endpoints(), 48)
-	c.start("a", "b", "c")
-	c.awaitShared("a", "b", "c")
+	group := newProcessGroup(t, etcd.Endpoints(), 48)
+	group.start("a", "b", "c")
+	group.awaitShared("a", "b", "c")
 	leader := etcd.Leader()
 
-	var before int
-	c.update(func() { before = len(c.reports["a"]) })
-	c.start("d")
-	c.await("partitions move", func() bool {
-		return slices.ContainsFunc(c.reports["a"][before:], func(r member.Report) bool { return r.Kind == member.Draining })
-	})
+	// A fourth member joins, and partitions begin to move.
+	joinedAt := member.Now()
+	group.start("d")
+	group.awaitDrain("a", joinedAt)
+
+	// The leader is disconnected from its peers for twice the TTL. Members can still reach it.
 	etcd.Isolate(leader)
 	sleep(t, 2*ttl)
 	etcd.Heal(leader)
-	c.awaitShared("a", "b", "c", "d")
-	c.leave("a", "b", "c", "d")
-	stats := c.requireGuarantees()
-	require.Zero(t, stats.NotCheckpointed)
+
+	// The rebalance completes.
+	group.awaitShared("a", "b", "c", "d")
+
+	// Lost leases may have repeated events, but no guarantee was violated.
+	group.leave("a", "b", "c", "d")
+	stats := group.requireGuarantees()
+	require.Zero(t, stats.NotCheckpointed, "events without a checkpoint")
+
 	t.Logf("%d of %d events handled again; %d checkpoints", stats.Repeated, stats.Events, stats.Checkpoints)
+}
+
+// startEtcdProcess starts a single etcd node in its own process, and returns its endpoints.
+func startEtcdProcess(t *testing.T) []string {
+	t.Helper()
+	return etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints()
+}
+
+// currentRevision reads etcd's revision.
+func (c *processGroup) currentRevision() int64 {
+	c.t.Helper()
+
+	response, err := c.client.Get(c.t.Context(), c.prefix)
+	require.NoError(c.t, err)
+
+	return response.Header.Revision
+}
+
+// reportsOf returns a member's reports of one kind, oldest first.
+func (c *processGroup) reportsOf(name string, kind member.Kind) []member.Report {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return slices.DeleteFunc(slices.Clone(c.reports[name]), func(r member.Report) bool { return r.Kind != kind })
+}
+
+// awaitDrain waits until a member begins to drain a partition after the given time.
+func (c *processGroup) awaitDrain(name string, after time.Duration) {
+	c.t.Helper()
+	c.await(name+" drains a partition", func() bool {
+		return slices.ContainsFunc(c.reports[name], func(r member.Report) bool {
+			return r.Kind == member.Draining && r.At > after
+		})
+	})
+}
+
+// awaitHandlersReturned waits until all handlers that a member started before the given time have returned.
+func (c *processGroup) awaitHandlersReturned(name string, startedBefore time.Duration) {
+	c.t.Helper()
+	c.await("the former handlers of "+name+" return", func() bool {
+		running := make(map[string]int64) // fences, by partition
+		for _, r := range c.reports[name] {
+			switch {
+			case r.Kind == member.Started && r.At < startedBefore:
+				running[r.Partition] = r.Fence
+			case r.Kind == member.Returned && r.Fence == running[r.Partition]:
+				delete(running, r.Partition)
+			}
+		}
+		return len(running) == 0
+	})
+}
+
+// awaitUntrustedEvents waits until events have begun without trust, and returns their number.
+func (c *processGroup) awaitUntrustedEvents() (events int) {
+	c.t.Helper()
+	c.await("an event begins without trust", func() bool {
+		events = 0
+		for _, tenures := range checker.TenuresOf(c.reports) {
+			for _, tenure := range tenures {
+				events += len(tenure.Untrusted())
+			}
+		}
+		return events > 0
+	})
+
+	return events
+}
+
+// lastFencesBefore returns the fence of each partition's last event that began before the given time.
+func lastFencesBefore(handled []member.Report, before time.Duration) map[string]int64 {
+	fences := make(map[string]int64)
+	for _, event := range handled {
+		if event.Began < before {
+			fences[event.Partition] = event.Fence
+		}
+	}
+
+	return fences
 }
