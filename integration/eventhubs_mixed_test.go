@@ -25,15 +25,119 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
+// A group can migrate from the SDK's Processors to consumers one process at a time, without losing an event.
+func TestProcessor_ReplacedByConsumers(t *testing.T) {
+	t.Parallel()
+
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
+	x := s.startProcessor("x")
+	y := s.startProcessor("y")
+	s.awaitOwners(map[string]int{"x": 2, "y": 2})
+
+	// The first consumer joins, and steals its share from the Processors.
+	a := s.join("a", program{})
+	currentOwners := s.ownersInEtcd()
+	s.await("a reads a partition", func() bool { return slices.Contains(slices.Collect(maps.Values(s.readers())), "a") })
+	owners := currentOwners()
+	require.Equal(t, []string{"a", "x", "y"}, slices.Compact(slices.Sorted(maps.Values(owners))))
+
+	// The Processors accept that as fair. They rebalance five times during 1,000 events, and steal nothing back.
+	s.awaitMoreEvents(1000)
+	require.Equal(t, owners, currentOwners())
+	s.await("the owners read their partitions", func() bool { return maps.Equal(owners, s.readers()) })
+
+	// One Processor stops. While the other remains, the consumer reads at the Processors' owner level, which is 0.
+	// Otherwise the hub would refuse a Processor that steals one of its partitions.
+	x.stop()
+	s.awaitOwners(map[string]int{"a": 2, "y": 2})
+	levels := s.ownerLevels()
+	require.NotEmpty(t, levels["a"])
+	for name, ofReaders := range levels {
+		require.Equal(t, make([]int64, len(ofReaders)), ofReaders, "the owner levels of %s", name)
+	}
+
+	// The last Processor stops. A consumer that joins now reads at a higher level.
+	y.stop()
+	s.awaitOwners(map[string]int{"a": 4})
+	b := s.join("b", program{})
+	s.awaitShares(map[string]int{"a": 2, "b": 2})
+	levels = s.ownerLevels()
+	require.NotEmpty(t, levels["b"])
+	require.Positive(t, slices.Min(levels["b"]))
+
+	// Every event is handled, and no consumer has begun one after its context was canceled.
+	s.awaitAll()
+	a.stop()
+	b.stop()
+	t.Logf("%d events were repeated", s.requireNoneLost())
+	require.Empty(t, s.late)
+}
+
+// A Processor does not notice that it has lost a partition, and still writes checkpoints for it. The store must reject
+// them, or they would move the new owner's checkpoint back (G3).
+func TestProcessor_LateCheckpointsAreRejected(t *testing.T) {
+	t.Parallel()
+
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
+	link := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
+	x := s.startProcessor("x", "http://"+link.Addr())
+	y := s.startProcessor("y")
+	s.awaitOwners(map[string]int{"x": 2, "y": 2})
+
+	// The lease of x expires while its checkpoints wait for etcd, and y takes over.
+	link.Cut()
+	s.awaitOwners(map[string]int{"y": 4})
+	earlier := s.rejections("x")
+
+	// The link is back, and the waiting checkpoints are too late.
+	link.Heal(faultproxy.DropHeld)
+	s.await("a late checkpoint is rejected", func() bool { return len(s.events["x"]) > earlier })
+
+	// The rejection is not permanent: x gets its share again, and no event is lost.
+	s.awaitOwners(map[string]int{"x": 2, "y": 2})
+	s.awaitAll()
+	x.stop()
+	y.stop()
+	t.Logf("%d events were repeated", s.requireNoneLost())
+}
+
+// A Processor steals partitions from a consumer without asking, as it would from another Processor. That stops the
+// consumer's handlers, and loses no event.
+func TestProcessor_JoinsConsumers(t *testing.T) {
+	t.Parallel()
+
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
+	a := s.join("a", program{})
+	s.awaitShares(map[string]int{"a": 4})
+
+	// A Processor joins, and steals half of the partitions.
+	x := s.startProcessor("x")
+	s.awaitOwners(map[string]int{"a": 2, "x": 2})
+	s.await("a notices the loss", func() bool { return slices.Contains(s.events["a"], "lost") })
+
+	// The consumer leaves, and the Processor claims the rest.
+	a.stop()
+	s.awaitShares(map[string]int{"x": 4})
+
+	// Every event is handled, and the consumer has begun none after its context was canceled.
+	s.awaitAll()
+	x.stop()
+	t.Logf("%d events were repeated", s.requireNoneLost())
+	require.Empty(t, s.late)
+}
+
 // startProcessor starts a Processor of the SDK that uses the same records, with the loop of a typical program.
 func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsumer {
 	s.t.Helper()
+
 	if len(endpoints) == 0 {
 		endpoints = s.etcd
 	}
+
 	store, err := etcdstore.NewCheckpointStore(s.t.Context(), etcdtest.NewClient(s.t, endpoints),
 		&etcdstore.CheckpointStoreOptions{LeaseTTL: memberTTL})
 	require.NoError(s.t, err)
+
 	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), sdkadapter.New(store),
 		&azeventhubs.ProcessorOptions{
 			UpdateInterval:        500 * time.Millisecond,
@@ -41,6 +145,8 @@ func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsu
 			StartPositions:        fromEarliest,
 		})
 	require.NoError(s.t, err)
+
+	// The Processor balances in one goroutine, and the program starts a reader for each partition that it claims.
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -57,21 +163,27 @@ func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsu
 			running.Go(func() { s.readPartition(ctx, name, partition) })
 		}
 	})
-	a := &runningConsumer{name: name, stop: sync.OnceFunc(func() {
+
+	// Closing the store releases the partitions.
+	stop := sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
+
 		closing, cancel := context.WithTimeout(context.Background(), awaitTimeout)
 		defer cancel()
 		if err := store.Close(closing); err != nil {
 			s.t.Errorf("close %s's store: %v", name, err)
 		}
-	})}
-	s.t.Cleanup(a.stop)
-	return a
+	})
+	s.t.Cleanup(stop)
+
+	return &runningConsumer{name: name, stop: stop}
 }
 
+// readPartition handles batches of events and checkpoints each, until the partition is lost or ctx is canceled.
 func (s *hubTest) readPartition(ctx context.Context, name string, partition *azeventhubs.ProcessorPartitionClient) {
 	defer func() { _ = partition.Close(context.Background()) }() // fails if the link is lost
+
 	for {
 		waiting, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
 		events, err := partition.ReceiveEvents(waiting, 100, nil)
@@ -82,19 +194,19 @@ func (s *hubTest) readPartition(ctx context.Context, name string, partition *aze
 		if len(events) == 0 {
 			continue
 		}
+
 		for _, event := range events {
 			s.recordHandled(partition.PartitionID(), handledEvent{name, event.SequenceNumber}, false)
 		}
+
 		// Write the checkpoint even if the program is stopping.
 		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), awaitTimeout)
 		err = partition.UpdateCheckpoint(saving, events[len(events)-1], nil)
 		cancel()
+
 		switch {
 		case errors.Is(err, tenure.ErrOwnershipLost):
-			s.mu.Lock()
-			s.events[name] = append(s.events[name], "rejected")
-			s.changed.Broadcast()
-			s.mu.Unlock()
+			s.recordRejection(name)
 			return
 		case err != nil && !errors.Is(err, tenure.ErrCheckpointConflict):
 			s.t.Errorf("%s cannot checkpoint: %v", name, err)
@@ -103,87 +215,34 @@ func (s *hubTest) readPartition(ctx context.Context, name string, partition *aze
 	}
 }
 
-// Consumers replace the SDK's Processors one by one. While Processors remain, consumers steal their share from them and
-// use the same owner level. Afterwards they use a higher one.
-func TestProcessor_ReplacedByConsumers(t *testing.T) {
-	t.Parallel()
-	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
-	x, y := s.startProcessor("x"), s.startProcessor("y")
-	s.awaitOwners(map[string]int{"x": 2, "y": 2})
+// recordRejection records that the store has rejected a Processor's checkpoint. Processors have no other events.
+func (s *hubTest) recordRejection(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	a := s.join("a", program{})
-	owners := s.ownersInEtcd()
-	s.await("a reads a partition", func() bool { return slices.Contains(slices.Collect(maps.Values(s.readers())), "a") })
-	held := owners()
-	require.Equal(t, []string{"a", "x", "y"}, slices.Compact(slices.Sorted(maps.Values(held))))
-
-	s.awaitMoreEvents(1000) // The Processors rebalance five times, and none takes a partition back.
-	require.Equal(t, held, owners())
-	s.await("the owners read their partitions", func() bool { return maps.Equal(held, s.readers()) })
-
-	x.stop()
-	s.awaitOwners(map[string]int{"a": 2, "y": 2})
-	for _, receiver := range s.hub.Receivers() {
-		require.NotNil(t, receiver.Epoch)
-		require.Zero(t, *receiver.Epoch, "the owner level of partition %s", receiver.Partition)
-	}
-
-	y.stop()
-	s.awaitOwners(map[string]int{"a": 4})
-	b := s.join("b", program{})
-	s.awaitShares(map[string]int{"a": 2, "b": 2})
-	for _, receiver := range s.hub.Receivers() {
-		if receiver.Name == "b" {
-			require.Positive(t, *receiver.Epoch)
-		}
-	}
-	s.awaitAll()
-	a.stop()
-	b.stop()
-	t.Logf("%d events were repeated", s.requireNoneLost())
-	require.Empty(t, s.late)
+	s.events[name] = append(s.events[name], "rejected")
+	s.changed.Broadcast()
 }
 
-// A Processor cannot reach etcd for longer than the TTL, but keeps reading. Another one resumes from the last
-// checkpoints, and the store rejects the first one's late checkpoints. Later the first one gets partitions again.
-func TestProcessor_LateCheckpointsAreRejected(t *testing.T) {
-	t.Parallel()
-	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
-	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
-	x, y := s.startProcessor("x", "http://"+proxy.Addr()), s.startProcessor("y")
-	s.awaitOwners(map[string]int{"x": 2, "y": 2})
+// rejections returns how many checkpoints of a Processor the store has rejected.
+func (s *hubTest) rejections(name string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	// The lease of x expires while its checkpoints wait for etcd.
-	proxy.Cut()
-	s.awaitOwners(map[string]int{"y": 4})
-	rejected := len(s.eventsOf("x"))
-
-	proxy.Heal(faultproxy.DropHeld)
-	s.await("a late checkpoint is rejected", func() bool { return len(s.events["x"]) > rejected })
-
-	s.awaitOwners(map[string]int{"x": 2, "y": 2})
-	s.awaitAll()
-	x.stop()
-	y.stop()
-	t.Logf("%d events were repeated", s.requireNoneLost())
+	return len(s.events[name])
 }
 
-// A Processor joins consumers and steals partitions from them, as Processors do from each other. This stops the
-// handlers, and no event is lost.
-func TestProcessor_JoinsConsumers(t *testing.T) {
-	t.Parallel()
-	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
-	a := s.join("a", program{})
-	s.awaitShares(map[string]int{"a": 4})
-	x := s.startProcessor("x")
-	s.awaitOwners(map[string]int{"a": 2, "x": 2})
-	s.await("a notices the loss", func() bool { return slices.Contains(s.events["a"], "lost") })
-	a.stop()
-	s.awaitShares(map[string]int{"x": 4})
-	s.awaitAll()
-	x.stop()
-	t.Logf("%d events were repeated", s.requireNoneLost())
-	require.Empty(t, s.late)
+// ownerLevels returns the owner levels of the hub's open readers, by consumer.
+func (s *hubTest) ownerLevels() map[string][]int64 {
+	s.t.Helper()
+
+	levels := make(map[string][]int64)
+	for _, receiver := range s.hub.Receivers() {
+		require.NotNil(s.t, receiver.Epoch, "the owner level of partition %s", receiver.Partition)
+		levels[receiver.Name] = append(levels[receiver.Name], *receiver.Epoch)
+	}
+
+	return levels
 }
 
 // ownersInEtcd returns a function that lists the owner of each owned partition.
@@ -195,9 +254,9 @@ func (s *hubTest) ownersInEtcd() func() map[string]string {
 		require.NoError(s.t, err)
 
 		owners := make(map[string]string)
-		for _, o := range ownerships {
-			if o.OwnerID != "" {
-				owners[o.PartitionID] = o.OwnerID
+		for _, ownership := range ownerships {
+			if ownership.OwnerID != "" {
+				owners[ownership.PartitionID] = ownership.OwnerID
 			}
 		}
 		return owners
@@ -216,23 +275,20 @@ func (s *hubTest) awaitOwners(shares map[string]int) {
 	})
 }
 
-func (s *hubTest) eventsOf(name string) []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.events[name])
-}
-
 // awaitMoreEvents waits until this many more events have been handled.
 func (s *hubTest) awaitMoreEvents(events int) {
 	s.t.Helper()
+
 	total := func() (sum int) {
 		for _, handled := range s.handled {
 			sum += len(handled)
 		}
 		return sum
 	}
+
 	s.mu.Lock()
 	before := total()
 	s.mu.Unlock()
+
 	s.await("some more events are handled", func() bool { return total() >= before+events })
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// Three consumers share a growing stream. A fourth one joins, and one of the first three leaves. Every event is printed
-// exactly once.
+// When consumers join and leave while a stream grows, every event is printed exactly once (G5).
 func TestConsume_JoinAndLeaveRepeatNothing(t *testing.T) {
 	t.Parallel()
 	eachStream(t, func(t *testing.T, newStream func(*testing.T) stream) {
@@ -22,30 +21,42 @@ func TestConsume_JoinAndLeaveRepeatNothing(t *testing.T) {
 		f := newFleet(t, newStream(t), etcdtest.Start(t).Endpoints(), "--ttl", "10s", "--drain-timeout", "1m")
 		f.start("a", "b", "c")
 		f.awaitShared("a", "b", "c")
+
+		// A fourth consumer joins, and gets partitions from the others.
 		f.start("d")
 		f.awaitShared("a", "b", "c", "d")
+
+		// One of the first three leaves.
 		f.leave("b")
 		f.awaitShared("a", "c", "d")
+
+		// The others catch up with the stream, and leave too. No move has repeated an event.
 		f.awaitCaughtUp()
 		f.leave("a", "c", "d")
-
 		checkpoints := f.requireGuarantees()
 		require.Zero(t, f.repeated, "repeated events")
-		history, events := f.checkpoints(), int64(0)
-		for partition, all := range history {
-			last := all[len(all)-1].sequence
-			require.Len(t, f.seen[partition], int(last+1), "%s: printed events after the last checkpoint", partition)
-			require.Equal(t, last+1, f.covered[partition], "%s: an event was not printed", partition)
-			events += last + 1
+
+		// Each partition's last checkpoint covers exactly the printed events, so a restart would repeat or miss none either.
+		history := f.checkpoints()
+		require.Len(t, history, len(f.seen), "partitions with a checkpoint")
+
+		var events int64
+		for partition, writes := range history {
+			covered := writes[len(writes)-1].sequence + 1
+			require.Len(t, f.seen[partition], int(covered), "%s: printed events after the last checkpoint", partition)
+			require.Equal(t, covered, f.covered[partition], "%s: an event was not printed", partition)
+			events += covered
 		}
+
 		t.Logf("%d events printed once each; %d checkpoints", events, checkpoints)
 	})
 }
 
-// A consumer is killed. Within the TTL and a second, others read its partitions from the last checkpoints. Only events
-// after these are repeated, and none is lost.
+// Other consumers read the partitions of a killed one within the TTL and a second (G6). They repeat only the events
+// after its last checkpoints, and miss none (G5).
 func TestConsume_TakesOverFromKilledProcess(t *testing.T) {
 	t.Parallel()
+
 	const (
 		ttl   = 10 * time.Second // On a busy machine, shorter leases of the other consumers may expire too.
 		limit = ttl + time.Second
@@ -55,53 +66,70 @@ func TestConsume_TakesOverFromKilledProcess(t *testing.T) {
 			f := newFleet(t, newStream(t), etcdtest.Start(t).Endpoints(), "--ttl", ttl.String())
 			f.start("a", "b", "c")
 			f.awaitShared("a", "b", "c")
-			held := f.awaitCheckpoints("c")
+
+			// One consumer is killed, after it has written a checkpoint in each of its partitions.
+			owned := f.awaitCheckpoints("c")
 			f.signal("c", syscall.SIGKILL)
-			killed := time.Now()
+			killedAt := time.Now()
 			f.consumers["c"].Wait()
-			taken, longest := f.awaitReassigned("c", held, killed)
+
+			// Its lease expires, and the others take over. The limit applies to the partition that waits longest.
+			takeovers, longest := f.awaitReassigned("c", owned, killedAt)
 			f.awaitShared("a", "b")
+
+			// They print every event of the stream.
 			events := f.awaitCaughtUp()
 			f.leave("a", "b")
-
 			f.requireGuarantees()
-			history, repeated := f.checkpoints(), int64(0)
-			for _, partition := range taken {
-				require.Equal(t, lastBy("c", history[partition.partition])+1, partition.first,
-					"%s: the first event by %s", partition.partition, partition.by)
-				repeated += partition.repeated
+
+			// Each new owner began just after the killed consumer's last checkpoint. Nothing else was repeated.
+			history := f.checkpoints()
+			var repeated int64
+			for _, takeover := range takeovers {
+				require.Equal(t, lastBy("c", history[takeover.partition])+1, takeover.first,
+					"%s: the first event by %s", takeover.partition, takeover.by)
+				repeated += takeover.repeated
 			}
 			require.EqualValues(t, repeated, f.repeated, "repeated events of other partitions")
+
 			t.Logf("others read %d partitions of the killed consumer after at most %v (limit %v); %d of %d events repeated",
-				len(held), longest.Round(time.Millisecond), limit, f.repeated, events)
+				len(owned), longest.Round(time.Millisecond), limit, f.repeated, events)
 			return longest
 		})
 	})
 }
 
-// A second process with the owner id of a running one exits with an error. The first one continues.
+// An owner ID belongs to the process that has it first. Giving it to a second one by mistake does not disturb that.
 func TestConsume_RejectsOwnerIDInUse(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
-	const exitUsage = 2
-	stream, etcd := newFiles(t, twelveFiles()...), etcdtest.Start(t).Endpoints()
-	f := newFleet(t, stream, etcd, "--ttl", "10s")
-	f.start("a")
-	f.awaitShared("a")
 
-	second := newFleet(t, stream, etcd)
+	files := newFiles(t, twelveFiles()...)
+	endpoints := etcdtest.Start(t).Endpoints()
+	first := newFleet(t, files, endpoints, "--ttl", "10s")
+	first.start("a")
+	first.awaitShared("a")
+
+	// A second process starts with the same owner ID.
+	second := newFleet(t, files, endpoints)
 	second.ending["a"] = true
 	second.start("a")
+
+	// It exits with a usage error that names the flag and the remedy.
+	const exitUsage = 2
 	second.await("the second process exits", func() bool { return second.hasExited("a") })
 	require.Equal(t, exitUsage, second.exited["a"])
-	last := second.entries["a"][len(second.entries["a"])-1]
-	require.Contains(t, last.Line, `--owner-id \"a\" is in use by a process of this group`)
-	require.Contains(t, last.Line, "omit it for a random one")
 
-	f.awaitCaughtUp()
-	f.leave("a")
-	f.requireGuarantees()
-	require.Zero(t, f.repeated)
+	log := second.entries["a"]
+	lastLine := log[len(log)-1].Line
+	require.Contains(t, lastLine, `--owner-id \"a\" is in use by a process of this group`)
+	require.Contains(t, lastLine, "omit it for a random one")
+
+	// The first process continues, and repeats no event.
+	first.awaitCaughtUp()
+	first.leave("a")
+	first.requireGuarantees()
+	require.Zero(t, first.repeated, "repeated events")
 }
 
 // newModerateHub returns a hub with a moderate rate, so that a small machine has time for the measurement.

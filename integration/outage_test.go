@@ -12,83 +12,119 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// etcd is stopped for 30 s, many times the TTL, and restarted. All consumers survive and continue, and no checkpoint is
-// lost or goes back.
+// Consumers outlast an outage of etcd that is many times as long as their TTL. No checkpoint is lost or goes back.
 func TestConsume_SurvivesEtcdOutage(t *testing.T) {
 	t.Parallel()
-	const outage = 30 * time.Second
+
 	etcd := etcdtest.Start(t)
 	f := newFleet(t, newModerateHub(t), etcd.Endpoints())
-	f.start("a", "b", "c", "d")
-	f.awaitShared("a", "b", "c", "d")
+	consumers := []string{"a", "b", "c", "d"}
+	before := f.startAndCheckpoint(consumers...)
 
-	before := f.checkpoints()
+	// The only etcd node is down for 30 s, so all consumers lose trust in their leases.
 	etcd.Node(0).Stop()
-	sleep(t, outage)
+	sleep(t, 30*time.Second)
 	etcd.Node(0).Restart()
-	f.requireRecovery(before, "etcd is back")
+
+	// The same processes continue, and the checkpoints have survived the restart.
+	f.requireRecovery(consumers...)
+	f.requireCheckpointsContinue(before)
 }
 
-// The leader of a three-node etcd is paused for three times the TTL and then resumes.
+// Acknowledged checkpoints survive the failure of an etcd node, even of the leader that acknowledged them (G4).
 func TestConsume_SurvivesPausedEtcdLeader(t *testing.T) {
 	t.Parallel()
-	const pause = 3 * ttl
+
 	etcd := etcdtest.StartProcesses(t, 3)
 	f := newFleet(t, newModerateHub(t), etcd.Endpoints())
-	f.start("a", "b", "c", "d")
-	f.awaitShared("a", "b", "c", "d")
+	consumers := []string{"a", "b", "c", "d"}
+	before := f.startAndCheckpoint(consumers...)
 
-	before := f.checkpoints()
+	// The leader is paused, and the other two nodes elect a new one.
 	leader := etcd.Leader()
 	etcd.Pause(leader)
-	next := etcd.Leader()
-	require.NotEqual(t, leader, next)
-	sleep(t, pause)
+	require.NotEqual(t, leader, etcd.Leader())
+
+	// The former leader resumes after three times the TTL, with an outdated view of the leases.
+	sleep(t, 3*ttl)
 	etcd.Resume(leader)
-	f.requireRecovery(before, "the leader is back")
+
+	// The same processes continue, and the checkpoints have survived the election.
+	f.requireRecovery(consumers...)
+	f.requireCheckpointsContinue(before)
 }
 
-// requireRecovery checks that after a fault the consumers share and read all partitions and write checkpoints, and that
-// the earlier checkpoints are still in etcd's history.
-func (f *testFleet) requireRecovery(before map[string][]written, event string) {
+// startAndCheckpoint starts consumers, and waits until they share the partitions and have written checkpoints for them.
+// It returns etcd's history of checkpoints.
+func (f *testFleet) startAndCheckpoint(names ...string) map[string][]written {
 	f.t.Helper()
-	back := time.Now()
-	events := f.awaitCaughtUp()
-	caughtUp := time.Since(back)
-	f.awaitShared("a", "b", "c", "d")
-	f.leave("a", "b", "c", "d")
 
+	f.start(names...)
+	f.awaitShared(names...)
+	for _, name := range names {
+		f.awaitCheckpoints(name)
+	}
+
+	return f.checkpoints()
+}
+
+// requireRecovery checks that, after a fault, the consumers catch up with the stream and share its partitions. It then
+// stops them, and checks the guarantees.
+func (f *testFleet) requireRecovery(names ...string) {
+	f.t.Helper()
+
+	healedAt := time.Now()
+	events := f.awaitCaughtUp()
+	caughtUp := time.Since(healedAt)
+	f.awaitShared(names...)
+
+	f.leave(names...)
 	checkpoints := f.requireGuarantees()
+
+	gap, partition := f.longestGap()
+	f.t.Logf("caught up %v after the fault; longest gap between two events %v (partition %s); %d of %d events repeated; "+
+		"%d checkpoints", caughtUp.Round(time.Millisecond),
+		gap.Round(time.Millisecond), partition, f.repeated, events, checkpoints)
+}
+
+// requireCheckpointsContinue checks that etcd's history still begins with the earlier checkpoints, and that each
+// partition has newer ones.
+func (f *testFleet) requireCheckpointsContinue(before map[string][]written) {
+	f.t.Helper()
+	require.NotEmpty(f.t, before, "checkpoints before the fault")
+
 	after := f.checkpoints()
-	for partition, had := range before {
-		require.Equal(f.t, had, after[partition][:len(had)], "earlier checkpoints of partition %s", partition)
+	for partition, writes := range after {
+		require.Greater(f.t, len(writes), len(before[partition]), "no new checkpoint of partition %s", partition)
 	}
-	for partition, all := range after {
-		require.Greater(f.t, len(all), len(before[partition]), "no new checkpoint of partition %s", partition)
+
+	for partition, earlier := range before {
+		require.Contains(f.t, after, partition)
+		require.Equal(f.t, earlier, after[partition][:len(earlier)], "earlier checkpoints of partition %s", partition)
 	}
-	gap, at := f.longestGap()
-	f.t.Logf("caught up %v after %s; longest gap between two events %v (partition %s); %d of %d events repeated; "+
-		"%d checkpoints", caughtUp.Round(time.Millisecond), event,
-		gap.Round(time.Millisecond), at, f.repeated, events, checkpoints)
 }
 
 // longestGap returns the longest time between two events of a partition.
 func (f *testFleet) longestGap() (longest time.Duration, partition string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	times := make(map[string][]time.Time)
-	for at, lines := range f.prints {
+
+	printedAt := make(map[string][]time.Time) // by partition, of all consumers
+	for source, lines := range f.prints {
 		for _, line := range lines {
-			times[at.partition] = append(times[at.partition], line.at)
+			printedAt[source.partition] = append(printedAt[source.partition], line.at)
 		}
 	}
-	for p, all := range times {
-		slices.SortFunc(all, time.Time.Compare)
-		for i := 1; i < len(all); i++ {
-			if gap := all[i].Sub(all[i-1]); gap > longest {
-				longest, partition = gap, p
+
+	for id, times := range printedAt {
+		slices.SortFunc(times, time.Time.Compare)
+		for i := 1; i < len(times); i++ {
+			if gap := times[i].Sub(times[i-1]); gap > longest {
+				longest = gap
+				partition = id
 			}
 		}
 	}
+
 	return longest, partition
 }
