@@ -8,7 +8,7 @@ func OnGoClock(options *LockOptions) *LockOptions {
 	if options != nil {
 		changed = *options
 	}
-	changed.clock = testkit.Clock()
 
+	changed.clock = testkit.Clock()
 	return &changed
 }

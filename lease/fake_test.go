@@ -1,12 +1,12 @@
 package lease
 
 import (
-	"cmp"
 	"context"
-	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -15,245 +15,397 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// Unless a test sets another TTL, leases of the fake live for 10 s. Their margin is 1 s.
+const (
+	fakeTTL    = 10 * time.Second
+	fakeMargin = time.Second
+	fakeTrust  = fakeTTL - fakeMargin
+)
+
+// requestKind names a method of the keeper's etcd interface.
+type requestKind string
+
+const (
+	grantRequest      requestKind = "grant"
+	keepAliveRequest  requestKind = "keepAlive"
+	timeToLiveRequest requestKind = "timeToLive"
+	readRequest       requestKind = "read"
+	revokeRequest     requestKind = "revoke"
 )
 
 // fakeEtcd grants and expires leases as etcd does, in virtual time, behind a network that tests can break.
 type fakeEtcd struct {
-	mu       sync.Mutex
-	leases   map[clientv3.LeaseID]time.Time // when each expires
-	ttl      time.Duration                  // granted, if not as asked
+	// Tests set these before they start a keeper.
+	ttl      time.Duration // of all leases
+	viaProxy bool          // the client has detected etcd's gRPC proxy
+
+	// suspended is how far the keepers' clock is ahead of their timers, in nanoseconds.
+	suspended atomic.Int64
+
+	mu sync.Mutex
+
+	// etcd's state.
+	expiries map[clientv3.LeaseID]time.Time
 	lastID   clientv3.LeaseID
 	header   pb.ResponseHeader
-	delay    func() time.Duration // each way
-	silent   bool                 // requests get no answer and do nothing
-	hang     string               // the same for requests of this name
-	relayed  bool                 // through a proxy that the client has detected
-	idle     bool                 // renewals are acknowledged but not applied
-	answer   func(request string, header *pb.ResponseHeader) error
-	requests map[string]int
-	busy     int // renewals in flight
-	mostBusy int
-	revoked  []clientv3.LeaseID
+
+	// Faults.
+	delay          func() time.Duration // of each request and each response
+	silent         bool                 // all requests and responses are lost
+	dropped        requestKind          // requests and responses of this kind are lost
+	ignoreRenewals bool                 // a proxy responds to renewals, but does not forward them
+	intercept      func(requestKind, *pb.ResponseHeader) error
+
+	// What keepers have done.
+	sent        map[requestKind]int
+	keyReads    map[string]int
+	renewals    []time.Time        // when each was served
+	revocations []clientv3.LeaseID // including those of leases that did not exist
+	inFlight    int                // renewals
+	maxInFlight int
 }
 
-func newFakeEtcd() *fakeEtcd {
-	return &fakeEtcd{
-		leases:   map[clientv3.LeaseID]time.Time{},
-		header:   pb.ResponseHeader{ClusterId: 1, Revision: 10, RaftTerm: 5},
-		delay:    func() time.Duration { return 0 },
-		requests: map[string]int{},
-	}
+// withFakeEtcd runs a test in virtual time.
+func withFakeEtcd(t *testing.T, test func(t *testing.T, etcd *fakeEtcd)) {
+	t.Helper()
+
+	synctest.Test(t, func(t *testing.T) {
+		test(t, &fakeEtcd{
+			ttl:      fakeTTL,
+			expiries: map[clientv3.LeaseID]time.Time{},
+			header:   pb.ResponseHeader{ClusterId: 1, Revision: 10, RaftTerm: 5},
+			delay:    func() time.Duration { return 0 },
+			sent:     map[requestKind]int{},
+			keyReads: map[string]int{},
+		})
+	})
 }
 
-// travel waits for one trip through the network. Requests that are sent while it is silent never arrive.
-func (f *fakeEtcd) travel(ctx context.Context, name string) error {
+// elapse advances virtual time by d, and lets the keepers do what is due by then.
+func elapse(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+// Keepers and their machine.
+
+func (f *fakeEtcd) newKeeper(ctx context.Context) (*Keeper, error) {
+	return newKeeper(ctx, f, Options{TTL: f.ttl, ReadKey: defaultReadKey, Logger: zap.NewNop(), Clock: f.now})
+}
+
+// startKeeper starts a keeper, and closes it when the test ends.
+func (f *fakeEtcd) startKeeper(t *testing.T) *Keeper {
+	t.Helper()
+
+	keeper, err := f.newKeeper(t.Context())
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		f.heal()
+		require.NoError(t, keeper.Close(context.Background()))
+	})
+
+	return keeper
+}
+
+// now is the keepers' clock.
+func (f *fakeEtcd) now() time.Duration {
+	return time.Duration(time.Now().UnixNano() + f.suspended.Load())
+}
+
+// suspendMachine advances the keepers' clock, but not their timers.
+func (f *fakeEtcd) suspendMachine(d time.Duration) { f.suspended.Add(int64(d)) }
+
+// Faults.
+
+// update changes the fake while keepers use it.
+func (f *fakeEtcd) update(change func()) {
 	f.mu.Lock()
-	silent, delay := f.silent || f.hang == name, f.delay()
-	f.mu.Unlock()
-	if silent {
-		<-ctx.Done()
-		return etcdrpc.Classify(ctx.Err())
-	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return etcdrpc.Classify(ctx.Err())
-	}
+	defer f.mu.Unlock()
+
+	change()
 }
 
-// request travels to the server, runs serve there, and travels back.
-func (f *fakeEtcd) request(ctx context.Context, name string, serve func() error) (*pb.ResponseHeader, error) {
-	f.mu.Lock()
-	f.requests[name]++
-	f.mu.Unlock()
-	if err := f.travel(ctx, name); err != nil {
-		return nil, err
-	}
-	f.mu.Lock()
-	header := &pb.ResponseHeader{
-		ClusterId: f.header.GetClusterId(), MemberId: f.header.GetMemberId(),
-		Revision: f.header.GetRevision(), RaftTerm: f.header.GetRaftTerm(),
-	}
-	var err error
-	if f.answer != nil {
-		err = f.answer(name, header)
-	}
-	if err == nil {
-		err = serve()
-	}
-	f.mu.Unlock()
-	if lost := f.travel(ctx, name); lost != nil {
-		return nil, lost
-	}
-	return header, etcdrpc.Classify(err)
+// silence loses all requests and responses.
+func (f *fakeEtcd) silence() { f.update(func() { f.silent = true }) }
+
+// delayMessages delays each request and each response by d.
+func (f *fakeEtcd) delayMessages(d time.Duration) {
+	f.update(func() { f.delay = func() time.Duration { return d } })
 }
 
-func (f *fakeEtcd) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrantResponse, error) {
-	granted := &pb.LeaseGrantResponse{}
-	header, err := f.request(ctx, "grant", func() error {
-		if f.ttl > 0 {
-			ttl = f.ttl
+// holdMessagesUntil delays all requests and responses until the same moment.
+func (f *fakeEtcd) holdMessagesUntil(end time.Time) {
+	f.update(func() { f.delay = func() time.Duration { return max(0, time.Until(end)) } })
+}
+
+// onRequest calls intercept, instead of any earlier one, for each request that arrives. intercept may change the header
+// of the response, or fail the request. It is called with mu held.
+func (f *fakeEtcd) onRequest(intercept func(requestKind, *pb.ResponseHeader) error) {
+	f.update(func() { f.intercept = intercept })
+}
+
+func (f *fakeEtcd) failRequests(err error) {
+	f.onRequest(func(requestKind, *pb.ResponseHeader) error { return err })
+}
+
+func (f *fakeEtcd) failRequestsUntil(end time.Time, err error) {
+	f.onRequest(func(requestKind, *pb.ResponseHeader) error {
+		if time.Now().Before(end) {
+			return err
 		}
-		f.lastID++
-		f.leases[f.lastID] = time.Now().Add(ttl)
-		granted.ID, granted.TTL = int64(f.lastID), int64(ttl/time.Second)
+
 		return nil
 	})
-	granted.Header = header
-	return granted, err
+}
+
+// changeHeaders changes the responses to one kind of request.
+func (f *fakeEtcd) changeHeaders(of requestKind, change func(*pb.ResponseHeader)) {
+	f.onRequest(func(kind requestKind, header *pb.ResponseHeader) error {
+		if kind == of {
+			change(header)
+		}
+
+		return nil
+	})
+}
+
+// stopForwardingRenewals makes a proxy respond to renewals by itself.
+func (f *fakeEtcd) stopForwardingRenewals() { f.update(func() { f.ignoreRenewals = true }) }
+
+// heal clears all faults. Messages that were lost stay lost.
+func (f *fakeEtcd) heal() {
+	f.update(func() {
+		f.delay = func() time.Duration { return 0 }
+		f.silent = false
+		f.dropped = ""
+		f.ignoreRenewals = false
+		f.intercept = nil
+	})
+}
+
+// Events in etcd.
+
+func (f *fakeEtcd) electLeader() { f.update(func() { f.header.RaftTerm++ }) }
+
+func (f *fakeEtcd) replaceCluster() { f.update(func() { f.header.ClusterId++ }) }
+
+func (f *fakeEtcd) restoreOlderSnapshot() { f.update(func() { f.header.Revision-- }) }
+
+func (f *fakeEtcd) deleteLease(term *Term) { f.update(func() { delete(f.expiries, term.ID()) }) }
+
+// extendLease keeps a lease from expiring during the test. A new etcd leader extends leases too, if only by a TTL.
+func (f *fakeEtcd) extendLease(term *Term) {
+	f.update(func() { f.expiries[term.ID()] = time.Now().Add(time.Hour) })
+}
+
+// loseTermInOutage silences etcd until the keeper's term has ended, and returns that term. Its lease outlasts the
+// outage, so it exists until the keeper revokes it.
+func (f *fakeEtcd) loseTermInOutage(t *testing.T, keeper *Keeper) *Term {
+	t.Helper()
+
+	term := awaitTerm(t, keeper)
+	f.silence()
+	awaitEnd(t, term, tenure.ErrUnreachable)
+
+	f.extendLease(term)
+	f.heal()
+
+	return term
+}
+
+// Observations.
+
+func (f *fakeEtcd) leaseExpiry(term *Term) time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	return f.expiries[term.ID()]
+}
+
+func (f *fakeEtcd) hasLease(term *Term) bool { return time.Now().Before(f.leaseExpiry(term)) }
+
+// count returns how many requests of a kind were sent, including those that were lost.
+func (f *fakeEtcd) count(kind requestKind) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	return f.sent[kind]
+}
+
+func (f *fakeEtcd) readsOf(key string) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	return f.keyReads[key]
+}
+
+// takeRenewals returns when renewals were served since the previous call.
+func (f *fakeEtcd) takeRenewals() []time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	renewals := f.renewals
+	f.renewals = nil
+	return renewals
+}
+
+func (f *fakeEtcd) wasAskedToRevoke(term *Term) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	return slices.Contains(f.revocations, term.ID())
+}
+
+func (f *fakeEtcd) maxConcurrentRenewals() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	return f.maxInFlight
+}
+
+// The keeper's etcd interface.
+
+func (f *fakeEtcd) grant(ctx context.Context, _ time.Duration) (*pb.LeaseGrantResponse, error) {
+	response := &pb.LeaseGrantResponse{TTL: wholeSeconds(f.ttl)}
+	header, err := f.roundTrip(ctx, grantRequest, func() error {
+		f.lastID++
+		f.expiries[f.lastID] = time.Now().Add(f.ttl)
+		response.ID = int64(f.lastID)
+		return nil
+	})
+
+	response.Header = header
+	return response, err
 }
 
 func (*fakeEtcd) shortestTTL(context.Context) (time.Duration, error) { return 2 * time.Second, nil }
 
 func (f *fakeEtcd) keepAlive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, bool, error) {
-	f.mu.Lock()
-	viaProxy := f.relayed
-	f.busy++
-	f.mostBusy = max(f.mostBusy, f.busy)
-	ttl := 10 * time.Second
-	if f.ttl > 0 {
-		ttl = f.ttl
-	}
-	f.mu.Unlock()
-	defer func() {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.busy--
-	}()
-	header, err := f.request(ctx, "keepAlive", func() error {
-		if !time.Now().Before(f.leases[id]) {
-			ttl = 0
-			return nil
-		}
-		switch {
-		case !f.idle:
-			f.leases[id] = time.Now().Add(ttl)
-		case !viaProxy:
-			ttl = time.Until(f.leases[id])
-		}
+	f.update(func() {
+		f.inFlight++
+		f.maxInFlight = max(f.maxInFlight, f.inFlight)
+	})
+	defer f.update(func() { f.inFlight-- })
+
+	response := &pb.LeaseKeepAliveResponse{ID: int64(id)}
+	header, err := f.roundTrip(ctx, keepAliveRequest, func() error {
+		f.renewals = append(f.renewals, time.Now())
+		response.TTL = wholeSeconds(f.renew(id))
 		return nil
 	})
-	return &pb.LeaseKeepAliveResponse{Header: header, ID: int64(id), TTL: int64(ttl / time.Second)}, viaProxy, err
+
+	response.Header = header
+	return response, f.viaProxy, err
+}
+
+// renew serves a renewal, and returns the TTL for its response. The caller must hold mu.
+func (f *fakeEtcd) renew(id clientv3.LeaseID) time.Duration {
+	left := time.Until(f.expiries[id])
+
+	switch {
+	case left <= 0:
+		return 0
+	case !f.ignoreRenewals:
+		f.expiries[id] = time.Now().Add(f.ttl)
+		return f.ttl
+	case f.viaProxy:
+		return f.ttl // etcd's response to an earlier renewal
+	default:
+		return left
+	}
 }
 
 func (f *fakeEtcd) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error) {
-	answer := &pb.LeaseTimeToLiveResponse{ID: int64(id), TTL: -1}
-	header, err := f.request(ctx, "timeToLive", func() error {
-		if left := time.Until(f.leases[id]); left > 0 {
-			answer.TTL, answer.GrantedTTL = int64(left/time.Second), int64(cmp.Or(f.ttl, 10*time.Second)/time.Second)
+	response := &pb.LeaseTimeToLiveResponse{ID: int64(id), TTL: -1}
+	header, err := f.roundTrip(ctx, timeToLiveRequest, func() error {
+		if left := time.Until(f.expiries[id]); left > 0 {
+			response.TTL = wholeSeconds(left)
+			response.GrantedTTL = wholeSeconds(f.ttl)
 		}
+
 		return nil
 	})
-	answer.Header = header
-	return answer, err
+
+	response.Header = header
+	return response, err
 }
 
 func (f *fakeEtcd) read(ctx context.Context, reads []clientv3.Op) (*clientv3.TxnResponse, error) {
-	header, err := f.request(ctx, "read", func() error {
+	header, err := f.roundTrip(ctx, readRequest, func() error {
 		for _, read := range reads {
-			f.requests["read "+string(read.KeyBytes())]++
+			f.keyReads[string(read.KeyBytes())]++
 		}
+
 		return nil
 	})
+
 	return &clientv3.TxnResponse{Header: header}, err
 }
 
 func (f *fakeEtcd) revoke(ctx context.Context, id clientv3.LeaseID) error {
-	_, err := f.request(ctx, "revoke", func() error {
-		if !time.Now().Before(f.leases[id]) {
+	_, err := f.roundTrip(ctx, revokeRequest, func() error {
+		f.revocations = append(f.revocations, id)
+		if !time.Now().Before(f.expiries[id]) {
 			return rpctypes.ErrLeaseNotFound
 		}
-		delete(f.leases, id)
-		f.revoked = append(f.revoked, id)
+
+		delete(f.expiries, id)
 		return nil
 	})
+
 	return err
 }
 
-func (f *fakeEtcd) close() {}
+func (*fakeEtcd) close() {}
 
-// set changes the fake while a keeper uses it.
-func (f *fakeEtcd) set(change func()) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	change()
-}
-
-func (f *fakeEtcd) alive(id clientv3.LeaseID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return time.Now().Before(f.leases[id])
-}
-
-func (f *fakeEtcd) count(request string) int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.requests[request]
-}
-
-// overlap returns the maximum number of concurrent renewals.
-func (f *fakeEtcd) overlap() int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.mostBusy
-}
-
-// bubbleClock is the clock of a synctest bubble, plus any suspended time that its timers do not see.
-type bubbleClock struct {
-	suspended atomic.Int64
-}
-
-func (c *bubbleClock) now() time.Duration {
-	return time.Duration(time.Now().UnixNano() + c.suspended.Load())
-}
-
-// fakeKeeper returns a keeper on the fake, closed when the test ends.
-func fakeKeeper(t *testing.T, f *fakeEtcd, now func() time.Duration) *Keeper {
-	t.Helper()
-	ttl := 10 * time.Second
-	if f.ttl > 0 {
-		ttl = f.ttl
+// roundTrip carries a request to etcd, calls serve there with mu held, and carries the response back.
+func (f *fakeEtcd) roundTrip(ctx context.Context, kind requestKind, serve func() error) (*pb.ResponseHeader, error) {
+	f.update(func() { f.sent[kind]++ })
+	if lost := f.travel(ctx, kind); lost != nil {
+		return nil, lost
 	}
-	k, err := newKeeper(t.Context(), f, Options{TTL: ttl, ReadKey: defaultReadKey, Logger: zap.NewNop(), Clock: now})
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		f.set(func() {
-			f.silent, f.hang, f.answer = false, "", nil
-			f.delay = func() time.Duration { return 0 }
-		})
-		require.NoError(t, k.Close(context.Background()))
+
+	header := &pb.ResponseHeader{}
+	var err error
+	f.update(func() {
+		header.ClusterId = f.header.GetClusterId()
+		header.Revision = f.header.GetRevision()
+		header.RaftTerm = f.header.GetRaftTerm()
+
+		if f.intercept != nil {
+			err = f.intercept(kind, header)
+		}
+
+		if err == nil {
+			err = serve()
+		}
 	})
-	return k
-}
 
-// fakeDependent is a dependent whose calls run functions.
-type fakeDependent struct {
-	reclaim func(ctx context.Context, term *Term, cause error) error
-	close   func(ctx context.Context)
-
-	observed atomic.Int64 // the revision of the latest answer
-}
-
-func (h *fakeDependent) Reads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
-	reads := []clientv3.Op{clientv3.OpGet("/dependent/"), clientv3.OpGet("/followed/", clientv3.WithPrefix())}
-	return reads, func(answer *clientv3.TxnResponse) { h.observed.Store(answer.Header.GetRevision()) }
-}
-
-func (h *fakeDependent) Reclaim(ctx context.Context, term *Term, cause error) error {
-	if h.reclaim == nil {
-		return nil
+	if lost := f.travel(ctx, kind); lost != nil {
+		return nil, lost
 	}
-	return h.reclaim(ctx, term, cause)
+
+	return header, etcdrpc.Classify(err)
 }
 
-func (h *fakeDependent) Close(ctx context.Context) {
-	if h.close != nil {
-		h.close(ctx)
+// travel waits for one trip through the network. For a message that is lost, it waits until ctx is canceled.
+func (f *fakeEtcd) travel(ctx context.Context, kind requestKind) error {
+	f.mu.Lock()
+	isLost := f.silent || f.dropped == kind
+	delay := f.delay()
+	f.mu.Unlock()
+
+	if isLost {
+		<-ctx.Done()
+		return etcdrpc.Classify(ctx.Err())
 	}
+
+	return etcdrpc.Classify(retry.Sleep(ctx, delay))
 }
 
-var errBoo = errors.New("boo")
+func wholeSeconds(d time.Duration) int64 { return int64(d / time.Second) }

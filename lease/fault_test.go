@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -24,318 +23,366 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 )
 
-const (
-	defaultTrials = 20
-	shortTrials   = 2
+// Whatever the network does, a term ends before etcd deletes the keys on its lease (G2). Otherwise another process
+// could take over while this one still works.
+//
+// Each trial puts a key on a keeper's lease, and breaks the keeper's network until the lease expires. An observer with
+// a healthy network watches the key. The notice of a trial is the time from the end of the term to the deletion. For
+// comparison, a concurrency.Session on the same connection is measured too, and only logged.
+func TestDone_ClosesBeforeKeyIsDeleted(t *testing.T) {
+	seeds := rand.New(rand.NewPCG(testSeed(t), 0))
+	trialsPerFault := trialCount(t)
+	cluster := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.UnsafeNoFsync = true })
+	observer := cluster.Client(t)
+	stopStallMeter := startStallMeter(t)
 
-	// trialsAtOnce keeps the machine idle enough for its timestamps to mean something. With the race detector, a
-	// busy machine cannot renew as many leases.
-	trialsAtOnce, trialsAtOnceUnderRace = 100, 25
+	// Each fault hits keepers with TTLs from 2 to 5 s.
+	results := make([]faultResults, len(networkFaults))
+	var running errgroup.Group
+	running.SetLimit(maxConcurrentTrials())
 
-	trialPatience = 2 * time.Minute
-)
+	for number := range trialsPerFault {
+		for i, fault := range networkFaults {
+			trial := faultTrial{
+				address:  cluster.Node(0).Address(),
+				observer: observer,
+				key:      fmt.Sprintf("trial/%s/%d", fault.name, number),
+				ttl:      time.Duration(2+number%4) * time.Second,
+				fault:    fault,
+				random:   rand.New(rand.NewPCG(seeds.Uint64(), 0)),
+				results:  &results[i],
+			}
 
-func trials(t *testing.T) int {
+			running.Go(func() error {
+				if err := trial.run(t); err != nil {
+					return fmt.Errorf("%s: %w", trial.key, err)
+				}
+
+				return nil
+			})
+		}
+	}
+
+	require.NoError(t, running.Wait())
+	stall := stopStallMeter()
+
+	for i, fault := range networkFaults {
+		t.Logf("%-16s keeper: %v; concurrency.Session: %v", fault.name, &results[i].keeper, &results[i].session)
+	}
+
+	// Every keeper knew in time, give or take the time for which this process had no CPU.
+	for i, fault := range networkFaults {
+		require.Len(t, results[i].keeper.all, trialsPerFault, fault.name)
+		require.Positive(t, results[i].keeper.shortest()+stall, fault.name)
+	}
+}
+
+// networkFault is what happens to the network of one trial. Each fault leaves it broken, so that the lease expires.
+type networkFault struct {
+	name string
+
+	// inject stops pausing when ctx is canceled, which is when the term has ended and its key is gone.
+	inject func(ctx context.Context, random *rand.Rand, proxy *faultproxy.Proxy, ttl time.Duration)
+}
+
+var networkFaults = []networkFault{
+	{"silent", func(_ context.Context, _ *rand.Rand, proxy *faultproxy.Proxy, _ time.Duration) {
+		proxy.Silence()
+	}},
+	{"slow", func(ctx context.Context, random *rand.Rand, proxy *faultproxy.Proxy, ttl time.Duration) {
+		proxy.Delay(500 * time.Millisecond)
+		pause(ctx, randomBelow(random, ttl))
+		proxy.Silence()
+	}},
+	{"reset", func(ctx context.Context, random *rand.Rand, proxy *faultproxy.Proxy, ttl time.Duration) {
+		for range 5 {
+			proxy.Reset()
+			pause(ctx, randomBelow(random, ttl/5))
+		}
+
+		proxy.Cut()
+	}},
+	{"one way", func(_ context.Context, random *rand.Rand, proxy *faultproxy.Proxy, _ time.Duration) {
+		if random.IntN(2) == 0 {
+			proxy.CutToServer()
+		} else {
+			proxy.CutToClient()
+		}
+	}},
+	{"comes back late", func(ctx context.Context, random *rand.Rand, proxy *faultproxy.Proxy, ttl time.Duration) {
+		for range 2 {
+			proxy.Silence()
+			pause(ctx, ttl/4+randomBelow(random, ttl))
+			proxy.Heal(faultproxy.DeliverHeld)
+			pause(ctx, randomBelow(random, ttl/4))
+		}
+
+		proxy.Silence()
+	}},
+}
+
+// faultResults are the notices of all trials with one fault.
+type faultResults struct{ keeper, session notices }
+
+// faultTrial exposes a keeper and a concurrency.Session to one fault.
+type faultTrial struct {
+	address  string           // of etcd
+	observer *clientv3.Client // has a healthy network
+	key      string
+	ttl      time.Duration
+	fault    networkFault
+	random   *rand.Rand
+	results  *faultResults
+}
+
+func (f faultTrial) run(t *testing.T) error {
 	t.Helper()
+
+	ctx, cancel := context.WithTimeout(t.Context(), trialTimeout)
+	defer cancel()
+
+	// The keeper and the session each have a key on their lease.
+	process, err := startProxiedKeeper(ctx, t, f.address, &Options{TTL: f.ttl})
+	if err != nil {
+		return err
+	}
+	defer process.close(ctx)
+
+	keeperKey, err := process.putOnTerm(ctx, f.observer, f.key+"/keeper")
+	if err != nil {
+		return err
+	}
+
+	sessionKey, err := process.putOnSession(ctx, f.observer, f.key+"/session")
+	if err != nil {
+		return err
+	}
+
+	// The observer waits for both keys to expire.
+	injecting, stopInjecting := context.WithCancel(ctx)
+	defer stopInjecting()
+
+	var measuring errgroup.Group
+	measuring.Go(func() error {
+		defer stopInjecting()
+		return keeperKey.measureNotice(ctx, &f.results.keeper)
+	})
+	measuring.Go(func() error { return sessionKey.measureNotice(ctx, &f.results.session) })
+
+	// The fault begins at a random point between two renewals.
+	pause(ctx, randomBelow(f.random, f.ttl))
+	f.fault.inject(injecting, f.random, process.proxy, f.ttl)
+
+	return measuring.Wait()
+}
+
+// trialTimeout ends a trial that hangs.
+const trialTimeout = 2 * time.Minute
+
+func trialCount(t *testing.T) int {
+	t.Helper()
+
 	if testing.Short() {
-		return shortTrials
+		return 2
 	}
-	return testkit.SoakTrials(t, defaultTrials)
+
+	return testkit.SoakTrials(t, 20)
 }
 
-// testSeed returns and prints the seed of a randomized test. TENURE_SEED overrides it.
-func testSeed(t *testing.T) uint64 {
+// maxConcurrentTrials keeps the machine idle enough for its timestamps to mean something.
+func maxConcurrentTrials() int {
+	if testkit.UnderRace {
+		return 25
+	}
+
+	return 100
+}
+
+func randomBelow(random *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(random.Int64N(int64(limit)))
+}
+
+// proxiedKeeper is a keeper with its own client, which reaches one etcd node through its own proxy.
+type proxiedKeeper struct {
+	proxy  *faultproxy.Proxy
+	client *clientv3.Client
+	keeper *Keeper
+}
+
+// startProxiedKeeper may be called from any goroutine.
+func startProxiedKeeper(ctx context.Context, t *testing.T, address string, options *Options) (*proxiedKeeper, error) {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if given := os.Getenv("TENURE_SEED"); given != "" {
-		var err error
-		seed, err = strconv.ParseUint(given, 10, 64)
-		require.NoError(t, err)
+
+	proxy := faultproxy.New(t, address)
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{proxy.Addr()}, Logger: zap.NewNop()})
+	if err != nil {
+		return nil, err
 	}
-	t.Logf("TENURE_SEED=%d", seed)
-	return seed
-}
 
-// watched is a key that a trial watches, on a lease of the keeper or of the client library's session.
-type watched struct {
-	key  string
-	put  int64 // revision
-	done <-chan struct{}
-}
-
-// watch puts a key on the lease that next returns. When a hundred trials start together, a two-second lease may be lost
-// before the key is attached. The key then goes on the next lease.
-func watch(
-	ctx context.Context, direct *clientv3.Client, key string, next func() (clientv3.LeaseID, <-chan struct{}, error),
-) (*watched, error) {
-	for {
-		id, done, err := next()
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", key, err)
-		}
-		put, err := direct.Put(ctx, key, "", clientv3.WithLease(id))
-		switch {
-		case errors.Is(err, rpctypes.ErrLeaseNotFound):
-			<-done // or next would return it again
-		case err != nil:
-			return nil, fmt.Errorf("%s: put: %w", key, err)
-		default:
-			return &watched{key: key, put: put.Header.Revision, done: done}, nil
-		}
+	keeper, err := NewKeeper(ctx, client, options)
+	if err != nil {
+		return nil, errors.Join(err, client.Close())
 	}
+
+	return &proxiedKeeper{proxy: proxy, client: client, keeper: keeper}, nil
 }
 
-// watchTerm puts a key on k's term, and makes k leave the lease to expire when the term is lost.
-func watchTerm(ctx context.Context, direct *clientv3.Client, key string, k *Keeper) (*watched, error) {
-	w, err := watch(ctx, direct, key, func() (clientv3.LeaseID, <-chan struct{}, error) {
-		term, err := k.Term(ctx)
+// close ignores errors, because revocation is not under test. Closing the client also ends its sessions.
+func (p *proxiedKeeper) close(ctx context.Context) {
+	p.proxy.Heal(faultproxy.DropHeld)
+	_ = p.keeper.Close(ctx)
+	_ = p.client.Close()
+	p.proxy.Close()
+}
+
+// putOnTerm puts a key on the keeper's lease, and makes the keeper leave that lease to expire when the term is lost.
+func (p *proxiedKeeper) putOnTerm(ctx context.Context, observer *clientv3.Client, key string) (*leasedKey, error) {
+	leased, err := putOnLease(ctx, observer, key, func() (clientv3.LeaseID, <-chan struct{}, error) {
+		term, err := p.keeper.Term(ctx)
 		if err != nil {
 			return 0, nil, err
 		}
+
 		return term.ID(), term.Done(), nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	err = k.Attach(keepOldLease)
-	return w, err
+
+	// A keeper revokes the old lease only after its dependent has reclaimed.
+	neverReclaim := func(ctx context.Context, _ *Term, _ error) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+
+	return leased, p.keeper.Attach(&fakeDependent{onReclaim: neverReclaim})
 }
 
-// lead returns how long before the key's deletion the lease's owner detected the loss. The caller injects the network
-// faults.
-func (w *watched) lead(ctx context.Context, direct *clientv3.Client) (time.Duration, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	events := direct.Watch(ctx, w.key, clientv3.WithRev(w.put+1))
-	var known, gone time.Time
-	done := w.done
-	for known.IsZero() || gone.IsZero() {
-		select {
-		case <-done:
-			known, done = time.Now(), nil
-		case event := <-events:
-			if event.Err() != nil || len(event.Events) == 0 {
-				return 0, fmt.Errorf("%s: watch: %w", w.key, event.Err())
-			}
-			gone, events = time.Now(), nil
-		case <-ctx.Done():
-			return 0, fmt.Errorf("%s: known %v, gone %v: %w", w.key, known, gone, ctx.Err())
-		}
-	}
-	return gone.Sub(known), nil
-}
-
-// stallMeter measures how late this process's timers fire for lack of CPU. A delay of that size is not the keeper's
-// fault.
-func stallMeter(ctx context.Context) (worst func() time.Duration) {
-	const tick = 5 * time.Millisecond
-	measured := make(chan time.Duration, 1)
-	go func() {
-		var worst time.Duration
-		for ctx.Err() == nil {
-			start := time.Now()
-			pause(ctx, tick)
-			worst = max(worst, time.Since(start)-tick)
-		}
-		measured <- worst
-	}()
-	return func() time.Duration { return <-measured }
-}
-
-// keepOldLease is a dependent that never finishes reclaiming, so that the keeper leaves a lost lease to expire.
-var keepOldLease = &fakeDependent{reclaim: func(ctx context.Context, _ *Term, _ error) error {
-	<-ctx.Done()
-	return ctx.Err()
-}}
-
-// leads collects trials' results.
-type leads struct {
-	mu       sync.Mutex
-	n, late  int
-	smallest time.Duration
-}
-
-// requireEarly fails if one of n was late by more than the machine stalled.
-func (l *leads) requireEarly(t *testing.T, n int, stalled time.Duration) {
-	t.Helper()
-	require.Equal(t, n, l.n)
-	require.Positive(t, l.smallest+stalled)
-}
-
-func (l *leads) add(lead time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.n == 0 || lead < l.smallest {
-		l.smallest = lead
-	}
-	l.n++
-	if lead < 0 {
-		l.late++
-	}
-}
-
-func (l *leads) String() string {
-	return fmt.Sprintf("smallest lead %v, late %d of %d", l.smallest.Round(time.Millisecond), l.late, l.n)
-}
-
-// fault is what a network does to one trial until its lease is lost for good. ended ends when the term has.
-type fault func(ended context.Context, random *rand.Rand, p *faultproxy.Proxy, ttl time.Duration)
-
-func pause(ended context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ended.Done():
-	}
-}
-
-func part(random *rand.Rand, ttl time.Duration) time.Duration {
-	return time.Duration(random.Int64N(int64(ttl)))
-}
-
-var faults = map[string]fault{
-	"silent": func(_ context.Context, _ *rand.Rand, p *faultproxy.Proxy, _ time.Duration) {
-		p.Silence()
-	},
-	"slow": func(ended context.Context, random *rand.Rand, p *faultproxy.Proxy, ttl time.Duration) {
-		p.Delay(500 * time.Millisecond)
-		pause(ended, part(random, ttl))
-		p.Silence()
-	},
-	"reset": func(ended context.Context, random *rand.Rand, p *faultproxy.Proxy, ttl time.Duration) {
-		for range 5 {
-			p.Reset()
-			pause(ended, part(random, ttl/5))
-		}
-		p.Cut()
-	},
-	"one way": func(_ context.Context, random *rand.Rand, p *faultproxy.Proxy, _ time.Duration) {
-		if random.IntN(2) == 0 {
-			p.CutToServer()
-		} else {
-			p.CutToClient()
-		}
-	},
-	"comes back late": func(ended context.Context, random *rand.Rand, p *faultproxy.Proxy, ttl time.Duration) {
-		for range 2 {
-			p.Silence()
-			pause(ended, ttl/4+part(random, ttl))
-			p.Heal(faultproxy.DeliverHeld)
-			pause(ended, part(random, ttl/4))
-		}
-		p.Silence()
-	},
-}
-
-// TestDone_ClosesBeforeKeyIsDeleted injects every kind of network fault between a keeper and etcd, while a second
-// client with a healthy network watches a key on the keeper's lease. The client library's session gets the same faults
-// for comparison.
-func TestDone_ClosesBeforeKeyIsDeleted(t *testing.T) {
-	seed := testSeed(t)
-	cluster := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.UnsafeNoFsync = true })
-	direct := cluster.Client(t)
-	n := trials(t)
-	results := map[string]*[2]leads{}
-	for name := range faults {
-		results[name] = &[2]leads{}
-	}
-	metering, stop := context.WithCancel(t.Context())
-	defer stop()
-	worst := stallMeter(metering)
-	var group errgroup.Group
-	group.SetLimit(trialsAtOnce)
-	if testkit.UnderRace {
-		group.SetLimit(trialsAtOnceUnderRace)
-	}
-	stream := uint64(0)
-	for trial := range n {
-		for name, fault := range faults {
-			stream++ // map order is random, so the assignment of seeds to networks may vary
-			random := rand.New(rand.NewPCG(seed, stream))
-			result := results[name]
-			ttl := time.Duration(2+trial%4) * time.Second
-			key := fmt.Sprintf("trial/%s/%d", name, trial)
-			group.Go(func() error {
-				err := runTrial(t, cluster.Node(0).Address(), direct, key, ttl, random, fault, result)
-				if err != nil {
-					return fmt.Errorf("%s: %w", key, err)
-				}
-				return nil
-			})
-		}
-	}
-	require.NoError(t, group.Wait())
-	stop()
-	stalled := worst()
-	t.Logf("timers were up to %v late", stalled)
-	for name, result := range results {
-		t.Logf("%-16s keeper: %v; concurrency.Session: %v", name, &result[0], &result[1])
-	}
-	for _, result := range results {
-		result[0].requireEarly(t, n, stalled)
-	}
-}
-
-func runTrial(
-	t *testing.T, target string, direct *clientv3.Client, key string, ttl time.Duration, random *rand.Rand,
-	fault fault, results *[2]leads,
-) error {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), trialPatience)
-	defer cancel()
-	p := faultproxy.New(t, target)
-	defer p.Close()
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{p.Addr()}, Logger: zap.NewNop()})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = client.Close() }()
-	k, err := NewKeeper(ctx, client, &Options{TTL: ttl})
-	if err != nil {
-		return err
-	}
-	defer func() {
-		p.Heal(faultproxy.DropHeld)
-		_ = k.Close(ctx) // revocation is not under test
-	}()
-	onKeeper, err := watchTerm(ctx, direct, key+"/keeper", k)
-	if err != nil {
-		return err
-	}
-	onSession, err := watch(ctx, direct, key+"/session", func() (clientv3.LeaseID, <-chan struct{}, error) {
-		session, err := concurrency.NewSession(client, concurrency.WithTTL(int(ttl/time.Second)))
+// putOnSession puts a key on the lease of a new concurrency.Session, which has the keeper's client and TTL.
+func (p *proxiedKeeper) putOnSession(ctx context.Context, observer *clientv3.Client, key string) (*leasedKey, error) {
+	return putOnLease(ctx, observer, key, func() (clientv3.LeaseID, <-chan struct{}, error) {
+		session, err := concurrency.NewSession(p.client, concurrency.WithTTL(int(p.keeper.TTL()/time.Second)))
 		if err != nil {
 			return 0, nil, err
 		}
-		return session.Lease(), session.Done(), nil // closing the client ends the session
+
+		return session.Lease(), session.Done(), nil
 	})
-	if err != nil {
-		return err
+}
+
+// leasedKey is a key on the lease of a keeper or a session.
+type leasedKey struct {
+	observer *clientv3.Client
+	key      string
+	revision int64           // of the put
+	lost     <-chan struct{} // closed when the keeper or session considers the lease lost
+}
+
+// putOnLease puts a key on the lease that nextLease returns. When a hundred trials start together, a lease of 2 s may
+// expire before the put. The key then goes on the next lease.
+func putOnLease(
+	ctx context.Context, observer *clientv3.Client, key string,
+	nextLease func() (id clientv3.LeaseID, lost <-chan struct{}, err error),
+) (*leasedKey, error) {
+	for {
+		id, lost, err := nextLease()
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", key, err)
+		}
+
+		put, err := observer.Put(ctx, key, "", clientv3.WithLease(id))
+		switch {
+		case errors.Is(err, rpctypes.ErrLeaseNotFound):
+			<-lost // Until then, nextLease could return the same lease.
+		case err != nil:
+			return nil, fmt.Errorf("%s: put: %w", key, err)
+		default:
+			return &leasedKey{observer: observer, key: key, revision: put.Header.Revision, lost: lost}, nil
+		}
+	}
+}
+
+// measureNotice waits until the lease is considered lost and the key is deleted, in either order, and adds the time
+// between the two to results.
+func (k *leasedKey) measureNotice(ctx context.Context, results *notices) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	lost := k.lost
+	deleted := k.observer.Watch(ctx, k.key, clientv3.WithRev(k.revision+1))
+
+	var lostAt, deletedAt time.Time
+	for lost != nil || deleted != nil {
+		select {
+		case <-lost:
+			lostAt = time.Now()
+			lost = nil
+		case response := <-deleted:
+			if response.Err() != nil || len(response.Events) == 0 {
+				return fmt.Errorf("%s: watch: %w", k.key, response.Err())
+			}
+
+			deletedAt = time.Now()
+			deleted = nil
+		case <-ctx.Done():
+			return fmt.Errorf("%s: lost at %v, deleted at %v: %w", k.key, lostAt, deletedAt, ctx.Err())
+		}
 	}
 
-	ended, end := context.WithCancel(ctx)
-	defer end()
-	var group errgroup.Group
-	group.Go(func() error {
-		defer end()
-		lead, err := onKeeper.lead(ctx, direct)
-		if err == nil {
-			results[0].add(lead)
+	results.add(deletedAt.Sub(lostAt))
+	return nil
+}
+
+// notices collects how long before the deletion of their keys processes knew that their leases were lost. A negative
+// notice means that the key was deleted first. Only add is safe for concurrent use.
+type notices struct {
+	mu  sync.Mutex
+	all []time.Duration
+}
+
+func (n *notices) add(notice time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	n.all = append(n.all, notice)
+}
+
+func (n *notices) shortest() time.Duration { return slices.Min(n.all) }
+
+func (n *notices) String() string {
+	late := 0
+	for _, notice := range n.all {
+		if notice < 0 {
+			late++
 		}
-		return err
-	})
-	group.Go(func() error {
-		lead, err := onSession.lead(ctx, direct)
-		if err == nil {
-			results[1].add(lead)
+	}
+
+	return fmt.Sprintf("shortest notice %v, late %d of %d", n.shortest().Round(time.Millisecond), late, len(n.all))
+}
+
+// startStallMeter measures how late this process's timers fire for lack of CPU. stop returns the longest delay. A
+// notice that is late by less than that is not the keeper's fault.
+func startStallMeter(t *testing.T) (stop func() time.Duration) {
+	t.Helper()
+
+	const tick = 5 * time.Millisecond
+
+	ctx, cancel := context.WithCancel(t.Context())
+	var longest time.Duration
+	var measuring sync.WaitGroup
+	measuring.Go(func() {
+		for ctx.Err() == nil {
+			began := time.Now()
+			pause(ctx, tick)
+			longest = max(longest, time.Since(began)-tick)
 		}
-		return err
 	})
-	group.Go(func() error {
-		pause(ctx, part(random, ttl)) // somewhere between two renewals
-		fault(ended, random, p, ttl)
-		return nil
-	})
-	return group.Wait()
+
+	return func() time.Duration {
+		cancel()
+		measuring.Wait()
+
+		t.Logf("timers were up to %v late", longest)
+		return longest
+	}
 }

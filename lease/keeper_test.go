@@ -2,363 +2,250 @@ package lease
 
 import (
 	"context"
-	"sync"
+	"errors"
+	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
+	"go.etcd.io/etcd/server/v3/embed"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
+// One error lists all problems, so that the caller can fix them together.
 func TestNewKeeper_ReportsAllInvalidOptions(t *testing.T) {
 	_, err := NewKeeper(t.Context(), nil, &Options{TTL: 1500 * time.Millisecond})
+
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, `client is "nil"`)
 	require.ErrorContains(t, err, `Options.TTL is "1.5s", want whole seconds, at least 1s`)
-	client := etcdtest.NewClient(t, etcdtest.Shared())
-	_, err = NewKeeper(t.Context(), client, &Options{TTL: -time.Second})
-	require.ErrorContains(t, err, `Options.TTL is "-1s"`)
-
-	filled, err := (*Options)(nil).withDefaults(client)
-	require.NoError(t, err)
-	require.Equal(t, defaultReadKey, filled.ReadKey)
 }
 
+// Only a TTL of zero asks for the default.
+func TestNewKeeper_RejectsNegativeTTL(t *testing.T) {
+	client := etcdtest.NewClient(t, etcdtest.Shared())
+
+	_, err := NewKeeper(t.Context(), client, &Options{TTL: -time.Second})
+	require.ErrorContains(t, err, `Options.TTL is "-1s"`)
+}
+
+// A transient failure is retried with a backoff. The error names both the deadline and the failure.
 func TestNewKeeper_RetriesGrantUntilDeadline(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		f.answer = func(string, *pb.ResponseHeader) error { return rpctypes.ErrNoSpace }
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		_, err := newKeeper(ctx, f, Options{TTL: time.Second, Logger: zap.NewNop(), Clock: clock.now})
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		etcd.ttl = time.Second
+		etcd.failRequests(rpctypes.ErrNoSpace)
+
+		_, err := etcd.newKeeper(contextFor(t, time.Minute))
 		require.ErrorIs(t, err, tenure.ErrNoSpace)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Greater(t, f.count("grant"), 20)
-		require.Less(t, f.count("grant"), 100)
+
+		// The backoff grows to between one and two seconds.
+		require.Greater(t, etcd.count(grantRequest), 20)
+		require.Less(t, etcd.count(grantRequest), 100)
 	})
 }
 
+// At startup, a rejected password is a configuration error, which retries would only hide.
 func TestNewKeeper_FailsImmediatelyOnPermanentError(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		f.answer = func(string, *pb.ResponseHeader) error { return rpctypes.ErrAuthFailed }
-		_, err := newKeeper(t.Context(), f, Options{TTL: time.Second, Logger: zap.NewNop(), Clock: clock.now})
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		etcd.ttl = time.Second
+		etcd.failRequests(rpctypes.ErrAuthFailed)
+
+		_, err := etcd.newKeeper(t.Context())
 		require.ErrorIs(t, err, tenure.ErrPermissionDenied)
-		require.Equal(t, 1, f.count("grant"))
+		require.Equal(t, 1, etcd.count(grantRequest))
 	})
 }
 
-func TestNewKeeper_GrantGetsNoResponse(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		f.silent = true
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err := newKeeper(ctx, f, Options{TTL: time.Second, Logger: zap.NewNop(), Clock: clock.now})
+// Even if the deadline cuts the first attempt short, the error says that etcd did not respond.
+func TestNewKeeper_ReportsSilentEtcdAsUnreachable(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		etcd.ttl = time.Second
+		etcd.silence()
+
+		_, err := etcd.newKeeper(contextFor(t, time.Second))
 		require.ErrorIs(t, err, tenure.ErrUnreachable)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	})
 }
 
-// lose ends the keeper's term by silencing etcd, and then restores the network.
-func lose(t *testing.T, f *fakeEtcd, k *Keeper) *Term {
-	t.Helper()
-	term := currentTerm(t, k)
-	f.set(func() { f.silent = true })
-	waitEnd(t, term)
-	f.set(func() { f.silent = false })
-	return term
-}
-
-func TestReclaim_PrecedesNewTermAndOldLeaseRevocation(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		var got *Term
-		var cause error
-		fail, finish := make(chan struct{}), make(chan struct{})
-		err := k.Attach(&fakeDependent{reclaim: func(_ context.Context, term *Term, why error) error {
-			got, cause = term, why
-			select {
-			case <-fail:
-				return errBoo
-			case <-finish:
-				return nil
-			}
-		}})
-		require.NoError(t, err)
-		old := lose(t, f, k)
-		lost := old.ID()
-		f.set(func() { f.leases[lost] = time.Now().Add(time.Hour) }) // as after a restart of etcd
-
-		waiting := make(chan *Term)
-		go func() {
-			term, err := k.Term(context.Background())
-			if err == nil {
-				waiting <- term
-			}
-			close(waiting)
-		}()
-		settled := func() {
-			pause(t.Context(), 20*time.Second) // the new term is renewed meanwhile
-			synctest.Wait()
-			require.Empty(t, waiting)
-			require.True(t, f.alive(lost))
-			require.NoError(t, got.Err())
-		}
-		settled()
-		fail <- struct{}{}
-		settled()
-		close(finish)
-		term := <-waiting
-		require.Equal(t, got, term)
-		require.NotEqual(t, lost, term.ID())
-		require.ErrorIs(t, cause, tenure.ErrUnreachable)
-		synctest.Wait()
-		require.False(t, f.alive(lost))
-		require.Equal(t, f.count("read"), f.count("read /dependent/"))
-	})
-}
-
-func TestReclaim_EndsWithTermAndRestartsWithNext(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		terms := make(chan *Term, 10)
-		err := k.Attach(&fakeDependent{reclaim: func(ctx context.Context, term *Term, _ error) error {
-			terms <- term
-			if len(terms) > 1 {
-				return nil
-			}
-			<-ctx.Done()
-			require.Error(t, term.Err())
-			return ctx.Err()
-		}})
-		require.NoError(t, err)
-		first := lose(t, f, k)
-		second := func() *Term {
-			for len(terms) == 0 {
-				pause(t.Context(), time.Millisecond)
-			}
-			f.set(func() { delete(f.leases, 2) })
-			return currentTerm(t, k)
-		}()
-		require.Len(t, terms, 2)
-		require.Equal(t, clientv3.LeaseID(2), (<-terms).ID())
-		require.Equal(t, second, <-terms)
-		require.NotEqual(t, first.ID(), second.ID())
-		synctest.Wait()
-		require.False(t, f.alive(first.ID()), "every lease before the current one is revoked or gone")
-		f.set(func() { require.NotContains(t, f.revoked, clientv3.LeaseID(2), "this one was known to be gone") })
-	})
-}
-
-func TestKeeper_AllowsOneDependent(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		require.NoError(t, k.Attach(&fakeDependent{}))
-		require.ErrorIs(t, k.Attach(&fakeDependent{}), ErrInUse)
-	})
-}
-
-func TestReclaim_IsSkippedWithoutDependent(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		old := lose(t, f, k)
-		f.set(func() { f.leases[old.ID()] = time.Now().Add(time.Hour) })
-		next := currentTerm(t, k)
-		synctest.Wait()
-		require.False(t, f.alive(old.ID()))
-		require.True(t, f.alive(next.ID()))
-	})
-}
-
-// TestClose_ContextCanceledMidway cancels the context of a Close that has begun.
-func TestClose_ContextCanceledMidway(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		term := currentTerm(t, k)
-		ctx, signal := context.WithCancel(t.Context())
-		require.NoError(t, k.Attach(&fakeDependent{close: func(context.Context) { signal() }}))
-		require.NoError(t, k.Close(ctx))
-		require.False(t, f.alive(term.ID()))
-	})
-}
-
-// Close's context has already expired, as when Close is deferred after work that timed out.
-func TestClose_WithExpiredContext(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		term := currentTerm(t, k)
-		f.set(func() { f.silent = true })
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		for _, want := range []time.Duration{time.Second, 2 * time.Second} { // The first call uses up the context.
-			began := time.Now()
-			require.ErrorIs(t, k.Close(ctx), context.DeadlineExceeded)
-			require.Equal(t, want, time.Since(began))
-		}
-		f.set(func() { f.silent = false })
-		require.NoError(t, k.Close(ctx))
-		require.False(t, f.alive(term.ID()))
-	})
-}
-
-func TestClose_StopsDependentThenEndsTermThenRevokes(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		term := currentTerm(t, k)
-		closed := 0
-		err := k.Attach(&fakeDependent{close: func(context.Context) {
-			closed++
-			require.NoError(t, term.Err())
-			require.ErrorIs(t, k.Attach(&fakeDependent{}), ErrKeeperClosed)
-		}})
-		require.NoError(t, err)
-		f.set(func() {
-			f.answer = func(request string, _ *pb.ResponseHeader) error {
-				if request == "revoke" {
-					require.ErrorIs(t, term.Err(), ErrKeeperClosed)
-				}
-				return nil
-			}
-		})
-		var closing sync.WaitGroup
-		for range 3 {
-			closing.Go(func() { require.NoError(t, k.Close(context.Background())) })
-		}
-		closing.Wait()
-		require.Equal(t, 1, closed)
-		require.False(t, f.alive(term.ID()))
-		require.Equal(t, 1, f.count("revoke"))
-		_, err = k.Term(t.Context())
-		require.ErrorIs(t, err, ErrKeeperClosed)
-	})
-}
-
-func TestClose_ReportsFailureAndCanBeRetried(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		term := currentTerm(t, k)
-		f.set(func() { f.silent = true })
-		start := time.Now()
-		err := k.Close(context.Background())
-		require.ErrorIs(t, err, tenure.ErrUnreachable)
-		require.LessOrEqual(t, time.Since(start), 10*time.Second, "a lease's time, whatever the context")
-		require.ErrorIs(t, term.Err(), ErrKeeperClosed)
-
-		f.set(func() { f.silent = false })
-		require.NoError(t, k.Close(context.Background()))
-		require.False(t, f.alive(term.ID()))
-	})
-}
-
-func TestClose_DuringGrantAndReclaim(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		term := currentTerm(t, k)
-		f.set(func() { f.silent, f.hang = true, "grant" })
-		waitEnd(t, term)
-		waiting := make(chan error, 1)
-		go func() {
-			_, err := k.Term(context.Background())
-			waiting <- err
-		}()
-		synctest.Wait()
-		f.set(func() { f.silent = false }) // too late for the grant under way, in time for revoking
-		require.NoError(t, k.Close(context.Background()))
-		require.ErrorIs(t, <-waiting, ErrKeeperClosed)
-	})
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		taking := make(chan struct{})
-		err := k.Attach(&fakeDependent{reclaim: func(ctx context.Context, _ *Term, _ error) error {
-			close(taking)
-			<-ctx.Done()
-			return ctx.Err()
-		}})
-		require.NoError(t, err)
-		lose(t, f, k)
-		<-taking
-		require.NoError(t, k.Close(context.Background()))
-		for _, id := range []clientv3.LeaseID{1, 2} {
-			require.False(t, f.alive(id))
-		}
-	})
-}
-
-// A cluster change remains the cause until the dependent has reclaimed, even if the first lease in the new cluster is
-// lost before that.
-func TestReclaim_CauseStaysClusterChangeUntilSuccess(t *testing.T) {
+// Tenure is not tested with releases before etcd 3.5, so a keeper does not start on one.
+func TestNewKeeper_RejectsOldServer(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		causes := make(chan error, 10)
-		err := k.Attach(&fakeDependent{reclaim: func(ctx context.Context, _ *Term, cause error) error {
-			causes <- cause
-			if len(causes) > 1 {
-				return nil
-			}
-			f.set(func() { f.silent = true }) // etcd goes away again
-			<-ctx.Done()
-			f.set(func() { f.silent = false })
-			return ctx.Err()
-		}})
-		require.NoError(t, err)
-		term := currentTerm(t, k)
-		f.set(func() { f.silent = true })
-		waitEnd(t, term)
-		f.set(func() { f.silent, f.header.Revision = false, 9 }) // restored
-		pause(t.Context(), time.Minute)
-		term = currentTerm(t, k)
-		require.ErrorIs(t, <-causes, ErrClusterChanged)
-		require.ErrorIs(t, <-causes, ErrClusterChanged)
-		require.Empty(t, causes)
 
-		f.set(func() { f.silent = true })
-		waitEnd(t, term)
-		f.set(func() { f.silent = false })
-		currentTerm(t, k)
-		require.NotErrorIs(t, <-causes, ErrClusterChanged, "that is over")
+	cluster := etcdtest.Start(t)
+
+	for _, version := range []string{"3.4.37", "2.3.8"} {
+		_, err := NewKeeper(testContext(t), cluster.Client(t, reportVersion(version)), nil)
+		require.ErrorIs(t, err, tenure.ErrUnsupported)
+		require.ErrorContains(t, err, "it runs etcd "+version+", and Tenure needs 3.5 or newer")
+	}
+
+	// From 3.5 on, it starts, even if the minor version is lower.
+	for _, version := range []string{"3.5.0", "4.0.0"} {
+		startKeeper(t, cluster.Client(t, reportVersion(version)), 0)
+	}
+}
+
+// The lease identifies the owner, so two stores cannot share a keeper.
+func TestKeeper_AllowsOneDependent(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+
+		require.NoError(t, keeper.Attach(&fakeDependent{}))
+		require.ErrorIs(t, keeper.Attach(&fakeDependent{}), ErrInUse)
 	})
 }
 
-func TestClose_DependentAndRevocationShareOneTTL(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		currentTerm(t, k)
+// A keeper keeps trying to replace a lost lease, and reports why it has none. The lost term never becomes valid again.
+func TestKeeper_ReplacesLeaseAfterOutage(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		lost := awaitTerm(t, keeper)
 
-		// The dependent waits for etcd for as long as it may.
-		require.NoError(t, k.Attach(&fakeDependent{close: func(ctx context.Context) {
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Hour):
-			}
-		}}))
-		f.set(func() { f.silent = true })
+		// The outage continues for a minute after the term has ended.
+		etcd.silence()
+		awaitEnd(t, lost, tenure.ErrUnreachable)
 
-		began := time.Now()
-		require.ErrorIs(t, k.Close(context.Background()), context.DeadlineExceeded)
-		require.Equal(t, k.TTL(), time.Since(began))
+		_, err := keeper.Term(contextFor(t, time.Minute))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorIs(t, err, tenure.ErrUnreachable)
+		require.Greater(t, etcd.count(grantRequest), 2)
 
-		// The keeper's goroutines may outlive a Close that has run out of time.
-		<-k.stopped
+		// etcd is back.
+		etcd.heal()
+		require.NotEqual(t, lost.ID(), awaitTerm(t, keeper).ID())
+		require.Error(t, lost.Err())
 	})
+}
+
+// While its NOSPACE alarm is raised, etcd renews leases but grants none.
+func TestKeeper_RenewsButCannotReplaceLeaseWithoutSpace(t *testing.T) {
+	t.Parallel()
+
+	const ttl = 6 * time.Second // long enough for etcd to be busy while it fills up
+
+	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
+	client := cluster.Client(t)
+	keeper := startKeeper(t, client, ttl)
+	term := awaitTerm(t, keeper)
+	putKey(t, client, term)
+
+	// The alarm alone does not end the term.
+	cluster.FillUp(t)
+	requireRenewedFor(t, term, ttl+time.Second)
+	require.True(t, keyExists(t, client))
+
+	// The lease is lost for another reason. There is no new one, and the keeper reports why.
+	revokeLease(t, client, term)
+	awaitEnd(t, term, tenure.ErrLeaseGone)
+
+	_, err := keeper.Term(contextFor(t, time.Second))
+	require.ErrorIs(t, err, tenure.ErrNoSpace)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+
+	// A new keeper gets no lease either.
+	_, err = NewKeeper(contextFor(t, time.Second), client, nil)
+	require.Error(t, err)
+
+	// Once there is space, there is a term.
+	cluster.FreeSpace(t)
+	awaitTerm(t, keeper)
+}
+
+// Close succeeds and leaves no lease behind, whatever the keeper is doing. A hundred keepers are closed at random
+// moments, by up to three concurrent calls, while a caller waits for their terms. Half of them have each lease revoked.
+func TestKeeper_StartsAndStopsInAnyOrder(t *testing.T) {
+	t.Parallel()
+
+	client := etcdtest.Start(t).Client(t)
+	random := rand.New(rand.NewPCG(testSeed(t), 0))
+
+	ignore := func(*Term) {}
+	revoke := func(term *Term) { _, _ = client.Revoke(context.Background(), term.ID()) } // Close may be faster.
+
+	var running errgroup.Group
+	for range testkit.Trials(100) {
+		lifetime := time.Duration(random.IntN(1500)) * time.Millisecond
+		onTerm := []func(*Term){revoke, ignore}[random.IntN(2)]
+		closers := 1 + random.IntN(3)
+
+		running.Go(func() error {
+			// The TTL also limits Close, which may be slow on a busy machine.
+			keeper, err := NewKeeper(testContext(t), client, &Options{TTL: 15 * time.Second})
+			if err != nil {
+				return err
+			}
+
+			if err := keeper.Attach(&fakeDependent{}); err != nil {
+				return err
+			}
+
+			running.Go(func() error { return followTerms(keeper, onTerm) })
+
+			pause(t.Context(), lifetime)
+			for range closers {
+				running.Go(func() error { return keeper.Close(context.Background()) })
+			}
+
+			return nil
+		})
+	}
+
+	require.NoError(t, running.Wait())
+
+	// A grant that Close interrupted may have succeeded. That lease is unknown to the keeper, has no keys, and expires.
+	awaitNoLeases(t, client)
+}
+
+// reportVersion makes etcd appear to run another version.
+func reportVersion(version string) func(*clientv3.Config) {
+	return interceptCalls(func(_ context.Context, call unaryCall) error {
+		err := call.send()
+		if status, ok := call.response.(*pb.StatusResponse); ok {
+			status.Version = version
+		}
+
+		return err
+	})
+}
+
+// followTerms calls onTerm with each of the keeper's terms, until the keeper is closed.
+func followTerms(keeper *Keeper, onTerm func(*Term)) error {
+	for {
+		term, err := keeper.Term(context.Background())
+		if errors.Is(err, ErrKeeperClosed) {
+			return nil
+		}
+
+		if err != nil {
+			return err
+		}
+
+		onTerm(term)
+		<-term.Done()
+	}
+}
+
+func awaitNoLeases(t *testing.T, client *clientv3.Client) {
+	t.Helper()
+
+	ctx := testContext(t)
+	for {
+		left, err := client.Leases(ctx)
+		require.NoError(t, err)
+
+		if len(left.Leases) == 0 {
+			return
+		}
+
+		pause(ctx, 100*time.Millisecond)
+	}
 }

@@ -2,59 +2,87 @@ package lease
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
-func TestMetrics_ReportLeaseOutcomes(t *testing.T) {
-	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
-		t.Helper()
-		k := fakeKeeper(t, f, clock.now)
-		term := currentTerm(t, k)
-		require.NoError(t, k.Err())
-		pause(t.Context(), time.Minute)
-		synctest.Wait() // A renewal may be due at this instant.
-		at := testkit.ReadMetrics(t, k.Metrics())
-		renewals := at["tenure_lease_renewal_duration_seconds"]
-		require.InDelta(t, 18, renewals, 2, "every third of 10 s")
-		require.InDelta(t, term.Remaining().Seconds(), at["tenure_lease_trust_remaining_seconds"], 0.5)
-		require.Equal(t, 1, at["tenure_lease_grants_total"])
-		require.Zero(t, at["tenure_lease_renewal_failures_total"])
+// A healthy keeper reports one grant, a renewal every third of the TTL, and the trust that remains.
+func TestMetrics_ReportRenewals(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		term := awaitTerm(t, keeper)
+		require.NoError(t, keeper.Err())
 
-		f.set(func() { delete(f.leases, term.ID()) })
-		pause(t.Context(), time.Minute)
-		require.NoError(t, k.Err())
-		at = testkit.ReadMetrics(t, k.Metrics())
-		require.Equal(t, 1, at[`tenure_lease_losses_total{reason="lease_gone"}`])
-		require.Equal(t, 2, at["tenure_lease_grants_total"])
+		elapse(time.Minute)
 
-		term = currentTerm(t, k)
-		f.set(func() {
-			f.answer = func(string, *pb.ResponseHeader) error { return rpctypes.ErrNoLeader }
-		})
-		waitEnd(t, term)
-		require.ErrorIs(t, k.Err(), tenure.ErrNoLeader)
-		pause(t.Context(), time.Minute)
-		require.ErrorIs(t, k.Err(), tenure.ErrNoLeader)
-		at = testkit.ReadMetrics(t, k.Metrics())
-		require.Equal(t, 1, at[`tenure_lease_losses_total{reason="no_leader"}`])
-		require.Zero(t, at["tenure_lease_trust_remaining_seconds"])
-		require.Greater(t, at["tenure_lease_renewal_failures_total"], 1)
+		metrics := testkit.ReadMetrics(t, keeper.Metrics())
+		require.InDelta(t, 18, metrics["tenure_lease_renewal_duration_seconds"], 2)
+		require.InDelta(t, term.Remaining().Seconds(), metrics["tenure_lease_trust_remaining_seconds"], 0.5)
+		require.Equal(t, 1, metrics["tenure_lease_grants_total"])
+		require.Zero(t, metrics["tenure_lease_renewal_failures_total"])
+	})
+}
 
-		f.set(func() { f.answer = nil })
-		pause(t.Context(), time.Minute)
-		require.NoError(t, k.Err())
-		require.NoError(t, k.Close(t.Context()))
-		require.ErrorIs(t, k.Err(), ErrKeeperClosed)
-		at = testkit.ReadMetrics(t, k.Metrics())
-		require.Zero(t, at["tenure_lease_trust_remaining_seconds"])
-		require.Equal(t, 1, at[`tenure_lease_losses_total{reason="no_leader"}`], "closing is no loss")
+// A lease that another client revokes counts as one loss, and its replacement as a second grant.
+func TestMetrics_ReportReplacedLease(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+
+		etcd.deleteLease(awaitTerm(t, keeper))
+		elapse(time.Minute)
+		require.NoError(t, keeper.Err())
+
+		metrics := testkit.ReadMetrics(t, keeper.Metrics())
+		require.Equal(t, 1, metrics[`tenure_lease_losses_total{reason="lease_gone"}`])
+		require.Equal(t, 2, metrics["tenure_lease_grants_total"])
+	})
+}
+
+// An outage is one loss, however long it lasts and however many requests fail.
+func TestMetrics_ReportOutage(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		term := awaitTerm(t, keeper)
+
+		// etcd loses its leader, and has none a minute after the term has ended.
+		etcd.failRequests(rpctypes.ErrNoLeader)
+		awaitEnd(t, term, tenure.ErrNoLeader)
+		require.ErrorIs(t, keeper.Err(), tenure.ErrNoLeader)
+		elapse(time.Minute)
+		require.ErrorIs(t, keeper.Err(), tenure.ErrNoLeader)
+
+		metrics := testkit.ReadMetrics(t, keeper.Metrics())
+		require.Equal(t, 1, metrics[`tenure_lease_losses_total{reason="no_leader"}`])
+		require.Zero(t, metrics["tenure_lease_trust_remaining_seconds"])
+		require.Greater(t, metrics["tenure_lease_renewal_failures_total"], 1)
+	})
+}
+
+// Close ends the term, but a shutdown must not trigger the alerts for lost leases.
+func TestMetrics_CloseIsNoLoss(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		term := awaitTerm(t, keeper)
+
+		// The keeper loses one term in an outage, and recovers.
+		etcd.failRequests(rpctypes.ErrNoLeader)
+		awaitEnd(t, term, tenure.ErrNoLeader)
+		etcd.heal()
+		elapse(time.Minute)
+		require.NoError(t, keeper.Err())
+
+		require.NoError(t, keeper.Close(t.Context()))
+		require.ErrorIs(t, keeper.Err(), ErrKeeperClosed)
+
+		// That is still the only loss. One without a reason of its own would count as unreachable.
+		metrics := testkit.ReadMetrics(t, keeper.Metrics())
+		require.Equal(t, 1, metrics[`tenure_lease_losses_total{reason="no_leader"}`])
+		require.Zero(t, metrics[`tenure_lease_losses_total{reason="unreachable"}`])
+		require.Zero(t, metrics["tenure_lease_trust_remaining_seconds"])
 	})
 }

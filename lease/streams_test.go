@@ -14,82 +14,122 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/lease"
 )
 
-// withAndWithoutPassword runs a test with clients that count their open streams.
-func withAndWithoutPassword(
-	t *testing.T, option etcdtest.Option, test func(t *testing.T, client *clientv3.Client, streams *atomic.Int64),
-) {
-	t.Helper()
+// Each lock has a lease and a watch. If each had its own gRPC streams too, they would use up the connection's limit,
+// and no renewal could be confirmed.
+func TestStreams_MoreLocksThanStreamLimit(t *testing.T) {
 	t.Parallel()
-	for _, password := range []string{"", "secret"} {
-		t.Run("password="+password, func(t *testing.T) {
+
+	const (
+		streamLimit = 10
+		locks       = 25
+		ttl         = 10 * time.Second
+	)
+
+	// A lock is held for longer than its grant can be trusted, so it needs renewals.
+	holdForTTL := func(ctx context.Context, _ *lease.Lock) error {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(ttl):
+			return nil
+		}
+	}
+
+	for name, setUpAuth := range credentials {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cluster := etcdtest.Start(t, option)
-			if password != "" {
-				etcdtest.EnableAuth(t, cluster.Client(t), password)
+
+			cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.MaxConcurrentStreams = streamLimit })
+			client := cluster.Client(t, withDialOptions, setUpAuth(t, cluster))
+
+			holders, ctx := errgroup.WithContext(harness.Context(t))
+			for i := range locks {
+				holders.Go(func() error {
+					return lease.WithLock(ctx, client, fmt.Sprint("/tenants/", i), holdForTTL, &lease.LockOptions{LeaseTTL: ttl})
+				})
 			}
-			var streams atomic.Int64
-			count := grpc.WithChainStreamInterceptor(func(
-				ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
-				options ...grpc.CallOption,
-			) (grpc.ClientStream, error) {
-				streams.Add(1)
-				return open(ctx, desc, conn, method, append(options, grpc.OnFinish(func(error) { streams.Add(-1) }))...)
-			})
-			test(t, cluster.Client(t, func(cfg *clientv3.Config) {
-				cfg.DialOptions = append(lease.DialOptions(), count)
-				if password != "" {
-					cfg.Username, cfg.Password = "root", password
-				}
-			}), &streams)
+
+			require.NoError(t, holders.Wait())
 		})
 	}
 }
 
-// Each lock has a lease and a watch, and is held for longer than its first grant can be trusted.
-func TestStreams_MoreLocksThanStreamLimit(t *testing.T) {
-	const limit, locks, ttl = 10, 25, 10 * time.Second
-	limited := func(cfg *embed.Config) { cfg.MaxConcurrentStreams = limit }
-	withAndWithoutPassword(t, limited, func(t *testing.T, client *clientv3.Client, _ *atomic.Int64) {
-		holders, ctx := errgroup.WithContext(soon(t))
-		for i := range locks {
-			holders.Go(func() error {
-				return lease.WithLock(ctx, client, fmt.Sprint("/tenants/", i), func(ctx context.Context, _ *lease.Lock) error {
-					select {
-					case <-ctx.Done():
-						return context.Cause(ctx)
-					case <-time.After(ttl):
-						return nil
-					}
-				}, &lease.LockOptions{LeaseTTL: ttl})
-			})
-		}
-		require.NoError(t, holders.Wait())
-	})
+// Callers may give up at any moment of their wait. etcd's client keeps the gRPC stream of a watch that is canceled
+// before etcd has confirmed it, so such callers could leak one each.
+func TestStreams_AreNotLeakedByCanceledWaits(t *testing.T) {
+	t.Parallel()
+
+	for name, setUpAuth := range credentials {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			var openStreams atomic.Int64
+			cluster := etcdtest.Start(t)
+			client := cluster.Client(t, withDialOptions, setUpAuth(t, cluster), countOpenStreams(&openStreams))
+			holdLockWithoutStreams(t, client)
+
+			// A hundred callers give up, after 0 to 10 ms.
+			for i := range 100 {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*100*time.Microsecond)
+				require.ErrorIs(t, lease.WithLock(ctx, client, lockKey, doNothing, nil), context.DeadlineExceeded)
+
+				for range etcdrpc.Watch(ctx, client, lockKey, clientv3.WithRev(1)) {
+					t.Error("a watch with an expired context has a response")
+				}
+
+				cancel()
+			}
+
+			// On a machine that stalls, a canceled watch may not be confirmed in time. Its gRPC stream ends with the next one.
+			err := lease.WithLock(harness.Context(t), client, lockKey, doNothing, &lease.LockOptions{MaxWait: time.Second})
+			require.ErrorIs(t, err, lease.ErrLocked)
+
+			// They have left neither gRPC streams nor records behind.
+			require.Eventually(t, func() bool { return openStreams.Load() == 0 }, harness.Timeout, 10*time.Millisecond)
+			awaitQueueLength(t, client, 1)
+		})
+	}
 }
 
-// Callers give up at any moment of their wait. etcd's client keeps the stream of a watch that is canceled too early.
-func TestStreams_AreNotLeakedByCanceledWaits(t *testing.T) {
-	withAndWithoutPassword(t, func(*embed.Config) {}, func(t *testing.T, client *clientv3.Client, streams *atomic.Int64) {
-		granted, err := client.Grant(soon(t), 600) // The holder has no streams.
-		require.NoError(t, err)
-		_, err = client.Put(soon(t), fmt.Sprintf("%s/%x", lockKey, int64(granted.ID)), "", clientv3.WithLease(granted.ID))
-		require.NoError(t, err)
-		for i := range 100 {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*100*time.Microsecond)
-			require.ErrorIs(t, lease.WithLock(ctx, client, lockKey, nothing, nil), context.DeadlineExceeded)
-			for range etcdrpc.Watch(ctx, client, lockKey, clientv3.WithRev(1)) {
-				t.Error("a response after the cancellation")
-			}
-			cancel()
-		}
-		// On a machine that stalls, a canceled watch may not be confirmed in time. Its stream ends with the next one.
-		require.ErrorIs(t, lease.WithLock(soon(t), client, lockKey, nothing, &lease.LockOptions{MaxWait: time.Second}),
-			lease.ErrLocked)
-		require.Eventually(t, func() bool { return streams.Load() == 0 }, testTimeout, 10*time.Millisecond)
-		awaitWaiters(t, client, 1)
-	})
+// credentials prepare an etcd for each kind of client, and return its configuration. A client with a password
+// uses gRPC streams differently, both for renewals and for watches.
+var credentials = map[string]func(*testing.T, *etcdtest.Cluster) func(*clientv3.Config){
+	"no password": func(*testing.T, *etcdtest.Cluster) func(*clientv3.Config) {
+		return func(*clientv3.Config) {}
+	},
+	"password": func(t *testing.T, cluster *etcdtest.Cluster) func(*clientv3.Config) {
+		t.Helper()
+
+		etcdtest.EnableAuth(t, cluster.Client(t), password)
+		return asUser("root")
+	},
+}
+
+func countOpenStreams(count *atomic.Int64) func(*clientv3.Config) {
+	return func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainStreamInterceptor(func(
+			ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+			options ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			count.Add(1)
+			return open(ctx, desc, conn, method, append(options, grpc.OnFinish(func(error) { count.Add(-1) }))...)
+		}))
+	}
+}
+
+// holdLockWithoutStreams puts a holder's record on a lease that needs no renewal during the test.
+func holdLockWithoutStreams(t *testing.T, client *clientv3.Client) {
+	t.Helper()
+
+	granted, err := client.Grant(harness.Context(t), 600)
+	require.NoError(t, err)
+
+	key := fmt.Sprintf("%s/%x", lockKey, int64(granted.ID))
+	_, err = client.Put(harness.Context(t), key, "", clientv3.WithLease(granted.ID))
+	require.NoError(t, err)
 }
