@@ -3,314 +3,248 @@
 package exactlyonce_test
 
 import (
-	"context"
 	"database/sql"
-	"errors"
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/consumer/exactlyonce"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/testkit"
-	"github.com/tenure-go/tenure/integration/testkit/child"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
 const (
 	partitions  = 4
-	eventRate   = 400 // for each second
 	waitTimeout = 2 * time.Minute
 
-	// A paused process loses its lease, which takes 10 s to expire.
-	pause = 12 * time.Second
+	// The hub gets 400 events per second.
+	ticksPerSecond = 10
+	eventsPerTick  = 40
 )
 
-// fleet is a set of consumer processes. Half of them use pgx, and the other half database/sql. One of each kind has a
-// lock_timeout, and the other waits for locks without limit.
-type fleet struct {
-	t         *testing.T
-	database  string // its URL
-	env       []string
-	consumers [4]*child.Process
-}
-
-func (f *fleet) start(i int) {
-	f.t.Helper()
-	name := fmt.Sprintf("consumer-%d", i)
-	self, err := os.Executable()
-	require.NoError(f.t, err)
-	log, err := os.OpenFile(filepath.Join(f.t.ArtifactDir(), name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	require.NoError(f.t, err)
-	defer func() { _ = log.Close() }() // The process has its own copy.
-	cmd := testkit.Command(self)
-	cmd.Env = append(append(os.Environ(), f.env...),
-		nameEnv+"="+name,
-		driverEnv+"="+[]string{"pgx", "database/sql"}[i%2],
-		databaseEnv+"="+f.database+"&lock_timeout="+[]string{"500ms", "0"}[i/2],
-	)
-	cmd.Stdout, cmd.Stderr = log, log
-	f.consumers[i], err = child.Start(name, cmd)
-	require.NoError(f.t, err)
-}
-
-func (f *fleet) stop() {
-	for _, c := range f.consumers {
-		_ = c.Signal(syscall.SIGTERM)
-	}
-	for _, c := range f.consumers {
-		c.Wait()
-	}
-}
-
-// database is a Postgres primary with a synchronous standby, and the proxy in front of it.
-type database struct {
-	primary, standby *pgtest.Server
-	address          *commitBreaker
-	migrations       int
-}
-
-func (d *database) leadTo(server *pgtest.Server) { d.address.target.Store(new(server.Addr())) }
-
-func (d *database) close() error {
-	var err error
-	for _, server := range []*pgtest.Server{d.standby, d.primary} {
-		if server != nil {
-			err = errors.Join(err, server.Close())
-		}
-	}
-	return err
-}
-
-// restart crashes the primary and starts it again.
-func (d *database) restart() error {
-	if err := d.primary.Crash(); err != nil {
-		return err
-	}
-	<-time.After(time.Second)
-	return d.primary.Start()
-}
-
-// failOver crashes the primary and promotes the standby.
-func (d *database) failOver() error {
-	if err := d.primary.Crash(); err != nil {
-		return err
-	}
-	if err := d.standby.Promote(); err != nil {
-		return err
-	}
-	lost := d.primary
-	d.primary, d.standby = d.standby, nil
-	d.leadTo(d.primary)
-	if err := lost.Close(); err != nil {
-		return err
-	}
-	var err error
-	d.standby, err = d.primary.NewStandby()
-	return err
-}
-
-// switchOver swaps the roles of the primary and the standby. For a few more seconds, the proxy still points to the old
-// primary, which accepts connections but is read-only.
-func (d *database) switchOver() error {
-	if err := d.primary.Stop(); err != nil {
-		return err
-	}
-	if err := d.standby.Promote(); err != nil {
-		return err
-	}
-	d.primary, d.standby = d.standby, d.primary
-	if err := d.standby.StartAsStandbyOf(d.primary); err != nil {
-		return err
-	}
-	<-time.After(2 * time.Second)
-	d.leadTo(d.primary)
-	return nil
-}
-
-// migrate locks the record, as VACUUM FULL does. It then locks two tables that the functions use, adds a column to one,
-// and replaces the other, which is missing in the meantime.
-func (d *database) migrate() error {
-	ctx := context.Background()
-	db, err := pgx.Connect(ctx, d.primary.URL("postgres"))
-	if err != nil {
-		return err
-	}
-	defer func() { _ = db.Close(ctx) }()
-	d.migrations++
-	for _, statement := range []string{
-		`begin; lock table tenure_events, tenure_part; select pg_sleep(2); commit`,
-		fmt.Sprintf(`begin; lock table effects, rows; alter table effects add column more_%d int`, d.migrations),
-		`select pg_sleep(3)`,
-		`commit`,
-		`alter table rows rename to old_rows`,
-		`select pg_sleep(2)`,
-		`begin; create table rows (like old_rows); insert into rows select * from old_rows; drop table old_rows; commit`,
-	} {
-		if _, err := db.Exec(ctx, statement); err != nil {
-			return fmt.Errorf("%s: %w", statement, err)
-		}
-	}
-	return nil
-}
-
-// Consumers are killed, paused and stopped. Postgres crashes, its primary is switched, tables are locked or missing,
-// COMMITs or their responses are lost or late, and connections are left half-open. Under "make soak", the database is
-// also restored, in three ways. Each event has its effects once, and each row of a job is there once.
-//
-//nolint:gocognit // The faults read best as one script.
+// Each event is applied once and in the order of its key, and each row of a job is inserted once, whatever happens to
+// the consumers, to Postgres, or to the connections between them (G7).
 func TestExactlyOnce_HoldsUnderChaos(t *testing.T) {
-	duration := testkit.SoakDuration(t, 0) // There is always one round of faults.
-	pgtest.Shared(t)                       // fails the test without Postgres
-	d := &database{}
-	t.Cleanup(func() { require.NoError(t, d.close()) })
-	var err error
-	d.primary, err = pgtest.New()
-	require.NoError(t, err)
-	_, err = pgtest.Open(t, d.primary.URL("postgres")).ExecContext(t.Context(),
-		exactlyonce.Schema+";"+schema)
-	require.NoError(t, err)
-	require.NoError(t, d.primary.AwaitStandby())
-	d.standby, err = d.primary.NewStandby()
-	require.NoError(t, err)
-	var address string
-	d.address, address = breakCommits(t)
-	d.leadTo(d.primary)
-	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions})
-	rows := 900
-	if duration > 0 {
-		rows = int((duration + 5*time.Minute) / time.Second * 10) // The quota grows by 10 a second.
-	}
-	quota := filepath.Join(t.TempDir(), "quota")
-	require.NoError(t, os.WriteFile(quota, nil, 0o600))
-	if duration == 0 {
-		require.NoError(t, os.Truncate(quota, int64(rows)))
-	}
-	etcd := etcdtest.Start(t)
-	f := &fleet{t: t, database: pgtest.URL(address, "postgres"), env: []string{
-		quotaEnv + "=" + quota,
-		hubEnv + "=" + hub.HubConnectionString(),
-		etcdEnv + "=" + strings.Join(etcd.Endpoints(), ","),
-		rowsEnv + "=" + strconv.Itoa(rows),
-	}}
-	for i := range f.consumers {
-		f.start(i)
-	}
-	t.Cleanup(f.stop)
+	// Four processes consume a hub and share a job. They reach Postgres through a proxy that loses or delays some
+	// COMMITs, and loses the responses to others.
+	soakDuration := testkit.SoakDuration(t, 0)
+	c := startChaos(t, soakDuration)
 
-	sent := 0
-	sendDuring := func(f func() error) {
-		t.Helper()
-		done := make(chan error, 1)
-		go func() { done <- f() }()
-		for tick := time.NewTicker(100 * time.Millisecond); ; <-tick.C {
-			select {
-			case err := <-done:
-				require.NoError(t, err)
-				return
-			default:
-			}
-			for p := range partitions {
-				hub.Append(strconv.Itoa(p), eventRate/partitions/10)
-			}
-			if sent += eventRate / 10; duration > 0 {
-				require.NoError(t, os.Truncate(quota, int64(min(rows-1, sent/(eventRate/10)))))
-			}
-		}
-	}
-	wait := func(d time.Duration) func() error {
-		return func() error {
-			<-time.After(d)
-			return nil
-		}
-	}
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
-	faults := []func() error{d.restart, d.failOver, d.switchOver, d.migrate}
+	// Events keep arriving during one round of faults. "make soak" repeats it, and also restores the database.
 	for began := time.Now(); ; {
-		random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
-		consumers := random.Perm(len(f.consumers))
-		paused, resumed := f.consumers[consumers[0]], make(chan error, 1)
-		require.NoError(t, paused.Signal(syscall.SIGSTOP))
-		time.AfterFunc(pause, func() { resumed <- paused.Signal(syscall.SIGCONT) })
-		for i, fault := range faults {
-			if i == len(faults)-1 {
-				sendDuring(func() error { return <-resumed })
-			}
-			if i > 0 {
-				c := f.consumers[consumers[i]]
-				if i%2 == 0 {
-					require.NoError(t, c.Signal(syscall.SIGTERM))
-				} else {
-					c.Kill()
-				}
-				c.Wait()
-				f.start(consumers[i])
-			}
-			sendDuring(fault)
-			sendDuring(wait(time.Second + time.Duration(random.Int64N(int64(2*time.Second)))))
+		c.injectRoundOfFaults()
+		if c.isSoak {
+			c.restoreInEachWay()
 		}
-		sendDuring(d.address.leaveHalfOpen)
-		if duration == 0 {
-			break
-		}
-		restores := d.restores()
-		for _, i := range random.Perm(len(restores)) {
-			sendDuring(func() error { return d.loseCommits(t, restores[i]) })
-			if n := random.IntN(2 * len(f.consumers)); n < len(f.consumers) { // It may be in the middle of a rewind.
-				f.consumers[n].Kill()
-				f.consumers[n].Wait()
-				f.start(n)
-			}
-		}
-		if time.Since(began) >= duration {
-			break
-		}
-	}
-	require.NoError(t, os.Truncate(quota, int64(rows)))
 
-	db := pgtest.Open(t, d.primary.URL("postgres"))
-	last, since := 0, time.Now()
-	for last < sent+parts*rows && time.Since(since) < waitTimeout {
-		n := count(t, db, `select (select coalesce(sum(events), 0) from effects) + (select count(*) from rows)`)
-		if n > last {
-			last, since = n, time.Now()
+		if time.Since(began) >= soakDuration {
+			break
 		}
-		<-time.After(100 * time.Millisecond)
 	}
-	f.stop() // Paused calls and late COMMITs have ended.
-	requireEvents(t, db, sent)
-	requireRows(t, db, rows)
+
+	// The faults end, and the fleet catches up. Once it has stopped, no paused call or late COMMIT can add an effect.
+	c.allowRows(c.rowsPerPart)
+	db := pgtest.Open(t, c.database.primary.URL("postgres"))
+	c.awaitBacklog(db)
+	c.fleet.stop()
+
+	requireEventsAppliedOnce(t, db, c.sent)
+	requireRowsInsertedOnce(t, db, c.rowsPerPart)
 
 	// With a primary key, a repeated event would be rejected and skipped, and leave no trace in the tables.
-	records, err := etcd.Client(t).Get(t.Context(), "/", clientv3.WithPrefix())
-	require.NoError(t, err)
-	for _, record := range records.Kvs {
-		require.NotContains(t, string(record.Key), "/skipped/", "%s", record.Value)
+	c.requireNothingSkipped()
+
+	c.logFaults(db)
+}
+
+// chaos is a fleet with everything that it uses, and the source of its events and faults.
+type chaos struct {
+	t      *testing.T
+	isSoak bool
+	random *rand.Rand
+
+	database *database
+	hub      *hubsim.Server
+	etcd     *etcdtest.Cluster
+	fleet    *fleet
+
+	sent        int // events
+	rowsPerPart int
+	quotaFile   string // see quotaEnv
+}
+
+func startChaos(t *testing.T, soakDuration time.Duration) *chaos {
+	t.Helper()
+	seed := uint64(time.Now().UnixNano())
+	t.Logf("seed %d", seed)
+
+	c := &chaos{t: t, isSoak: soakDuration > 0, random: rand.New(rand.NewPCG(seed, 0))}
+	c.database = startDatabase(t)
+	c.hub = hubsim.Start(t, hubsim.Options{Partitions: partitions})
+	c.etcd = etcdtest.Start(t)
+
+	// In a soak, the job must outlast the faults, so its quota grows by only one row per tick.
+	c.quotaFile = filepath.Join(t.TempDir(), "quota")
+	require.NoError(t, os.WriteFile(c.quotaFile, nil, 0o600))
+	if c.isSoak {
+		c.rowsPerPart = int((soakDuration+5*time.Minute)/time.Second) * ticksPerSecond
+	} else {
+		c.rowsPerPart = 900
+		c.allowRows(c.rowsPerPart)
 	}
 
-	t.Logf("%d events, %d rows, %d COMMITs: %d answers were lost, %d were lost, %d came late; %d rows in tenure_events",
-		sent, parts*rows, d.address.commits.Load(), d.address.lostResponses.Load(), d.address.lostCommits.Load(),
-		d.address.lateCommits.Load(), count(t, db, `select count(*) from tenure_events`))
-	for m := range moments {
-		t.Logf("%d connections were left half-open %v", d.address.halfOpen[m].Load(), m)
+	c.fleet = startFleet(t, c.database.url, []string{
+		quotaEnv + "=" + c.quotaFile,
+		hubEnv + "=" + c.hub.HubConnectionString(),
+		etcdEnv + "=" + strings.Join(c.etcd.Endpoints(), ","),
+		rowsEnv + "=" + strconv.Itoa(c.rowsPerPart),
+	})
+
+	return c
+}
+
+// injectRoundOfFaults injects each fault of the database once, and a fault into each consumer. Both orders are random.
+func (c *chaos) injectRoundOfFaults() {
+	c.t.Helper()
+	faults := []func() error{c.database.restart, c.database.failOver, c.database.switchOver, c.database.migrate}
+	c.random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
+	victims := c.random.Perm(fleetSize)
+
+	// One consumer is paused until its lease has expired.
+	awaitResumed := c.fleet.pause(victims[0])
+	c.inject(faults[0])
+
+	// The next one crashes.
+	c.fleet.killAndRestart(victims[1])
+	c.inject(faults[1])
+
+	// The third one shuts down gracefully.
+	c.fleet.shutDownAndRestart(victims[2])
+	c.inject(faults[2])
+
+	// The last one crashes, but only after the paused one has resumed.
+	c.sendDuring(awaitResumed)
+	c.fleet.killAndRestart(victims[3])
+	c.inject(faults[3])
+
+	// Half-open connections come last, so that only a takeover can end their transactions, and not a restart of Postgres.
+	c.sendDuring(c.database.proxy.leaveHalfOpen)
+}
+
+// inject injects a fault, and then gives the fleet one to three seconds to recover.
+func (c *chaos) inject(fault func() error) {
+	c.t.Helper()
+	c.sendDuring(fault)
+
+	recovery := time.Second + time.Duration(c.random.Int64N(int64(2*time.Second)))
+	c.sendDuring(func() error {
+		<-time.After(recovery)
+		return nil
+	})
+}
+
+// restoreInEachWay makes the database lose commits by each kind of restore, in random order.
+func (c *chaos) restoreInEachWay() {
+	c.t.Helper()
+	restores := c.database.restores()
+
+	for _, i := range c.random.Perm(len(restores)) {
+		c.sendDuring(func() error { return c.database.loseCommits(c.t, restores[i]) })
+
+		// Half of the time, a consumer crashes too. It may be in the middle of a rewind.
+		if victim := c.random.IntN(2 * fleetSize); victim < fleetSize {
+			c.fleet.killAndRestart(victim)
+		}
 	}
 }
 
-// requireEvents requires that each of the events has had each of its effects once.
-func requireEvents(t *testing.T, db *sql.DB, sent int) {
+// sendDuring sends events until action has returned, and requires it to succeed.
+func (c *chaos) sendDuring(action func() error) {
+	c.t.Helper()
+	done := make(chan error, 1)
+	go func() { done <- action() }()
+
+	for tick := time.NewTicker(time.Second / ticksPerSecond); ; <-tick.C {
+		select {
+		case err := <-done:
+			require.NoError(c.t, err)
+			return
+		default:
+		}
+
+		for partition := range partitions {
+			c.hub.Append(strconv.Itoa(partition), eventsPerTick/partitions)
+		}
+		c.sent += eventsPerTick
+
+		if c.isSoak {
+			c.allowRows(min(c.rowsPerPart-1, c.sent/eventsPerTick))
+		}
+	}
+}
+
+// allowRows sets the job's quota, see [insertRows].
+func (c *chaos) allowRows(quota int) {
+	c.t.Helper()
+	require.NoError(c.t, os.Truncate(c.quotaFile, int64(quota)))
+}
+
+// awaitBacklog waits until all events and rows are in the database, or none has been added for waitTimeout. The
+// caller's assertions then report what is missing.
+func (c *chaos) awaitBacklog(db *sql.DB) {
+	c.t.Helper()
+	const progress = `select (select coalesce(sum(events), 0) from effects) + (select count(*) from rows)`
+	want := c.sent + parts*c.rowsPerPart
+
+	reached := 0
+	lastProgress := time.Now()
+	for reached < want && time.Since(lastProgress) < waitTimeout {
+		if n := count(c.t, db, progress); n > reached {
+			reached = n
+			lastProgress = time.Now()
+		}
+
+		<-time.After(100 * time.Millisecond)
+	}
+}
+
+// requireNothingSkipped requires that etcd records neither a skipped event nor an error that has counted against a
+// part of the job.
+func (c *chaos) requireNothingSkipped() {
+	c.t.Helper()
+	records, err := c.etcd.Client(c.t).Get(c.t.Context(), "/", clientv3.WithPrefix())
+	require.NoError(c.t, err)
+	require.NotEmpty(c.t, records.Kvs)
+
+	for _, record := range records.Kvs {
+		require.NotContains(c.t, string(record.Key), "/skipped/", "%s", record.Value)
+	}
+}
+
+// logFaults logs how much work was done, and how often the proxy has interfered.
+func (c *chaos) logFaults(db *sql.DB) {
+	c.t.Helper()
+	proxy := c.database.proxy
+
+	c.t.Logf("%d events, %d rows, %d COMMITs: %d responses were lost, %d were lost, %d came late; %d rows in the record",
+		c.sent, parts*c.rowsPerPart, proxy.commits.Load(), proxy.lostResponses.Load(), proxy.lostCommits.Load(),
+		proxy.lateCommits.Load(), count(c.t, db, `select count(*) from tenure_events`))
+
+	for m := range moments {
+		c.t.Logf("%d connections were left half-open %v", proxy.halfOpen[m].Load(), m)
+	}
+}
+
+// requireEventsAppliedOnce requires that each event has had each effect of [apply] once, in the order of its key.
+func requireEventsAppliedOnce(t *testing.T, db *sql.DB, sent int) {
 	t.Helper()
 	require.Equal(t, sent, count(t, db, `select sum(events) from effects`), "effects")
 	require.Zero(t, count(t, db, `select sum(disorder) from effects`), "events of a key out of order")
@@ -324,8 +258,8 @@ func requireEvents(t *testing.T, db *sql.DB, sent int) {
 	require.Equal(t, shared, count(t, db, `select events from total`), "updates of the shared row")
 }
 
-// requireRows requires that each part of the job has inserted each of its rows once.
-func requireRows(t *testing.T, db *sql.DB, rows int) {
+// requireRowsInsertedOnce requires that each part of the job has inserted each of its rows once.
+func requireRowsInsertedOnce(t *testing.T, db *sql.DB, rows int) {
 	t.Helper()
 	require.Equal(t, parts*rows, count(t, db, `select count(*) from rows`), "rows of the job")
 	require.Equal(t, parts*rows, count(t, db, `select count(distinct (part, row)) from rows`), "different rows of the job")

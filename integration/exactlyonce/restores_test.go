@@ -48,7 +48,7 @@ func (d *database) baseBackup(t *testing.T) (func() error, error) {
 	}
 	t.Cleanup(func() { _ = restored.Close() }) // in case the test fails before it is used
 	return func() error {
-		d.leadTo(restored)
+		d.routeTo(restored)
 		err := d.close()
 		if d.primary, d.standby = restored, nil; err == nil {
 			d.standby, err = d.primary.NewStandby()
