@@ -7,175 +7,205 @@ import (
 	"database/sql"
 	"errors"
 	"strconv"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
-// sharedPool is a pool of any driver.
-type sharedPool struct {
-	identity any
-	open     func(ctx context.Context) (database, error)
-	query    func(ctx context.Context) error // outside of a transaction
-	close    func()
-}
-
-func (w *world) sharedPool(size int) sharedPool {
-	w.t.Helper()
-	if w.client.name == "pgx" {
-		pool, err := pgxpool.New(w.t.Context(), w.url()+"&pool_max_conns="+strconv.Itoa(size))
-		require.NoError(w.t, err)
-		w.t.Cleanup(pool.Close)
-		return sharedPool{pool, func(ctx context.Context) (database, error) {
-			db, err := Pgx(ctx, pool)
-			return databaseOf[pgx.Tx]{db, usePgx}, err
-		}, pool.Ping, pool.Close}
-	}
-	pool := pgtest.Open(w.t, w.url())
-	pool.SetMaxOpenConns(size)
-	return sharedPool{pool, func(ctx context.Context) (database, error) {
-		db, err := SQL(ctx, pool)
-		return databaseOf[*sql.Tx]{db, useSQL}, err
-	}, pool.PingContext, func() { assert.NoError(w.t, pool.Close()) }}
-}
-
-// users returns how many calls hold a unit of the pool's budget or wait for one, and whether the pool is in budgets.
-func (p sharedPool) users() (n int, isListed bool) {
-	budgets.Lock()
-	defer budgets.Unlock()
-	if b := budgets.byPool[p.identity]; b != nil {
-		return b.users, true
-	}
-	return 0, false
-}
-
-// Independent packages open the same pool, even while the others' transactions fill it. Their functions also query the
-// pool.
+// All databases on a pool together leave one connection free. Otherwise each connection could be held by a function
+// that waits for another one, to query the pool.
 func TestBudget_SharedPoolKeepsOneConnectionFree(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
-		pool := w.sharedPool(2)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		inCall, proceed := make(chan struct{}, 3), make(chan struct{})
-		var running sync.WaitGroup
-		handle := func(db database, n int64) {
-			assert.NoError(t, db.eventLedger(strconv.FormatInt(n, 10), w.partition("0"),
-				func(ctx context.Context, do execute, _ []event) error {
-					err := do(ctx, `insert into effects (event) values ($1)`, n)
-					inCall <- struct{}{}
-					<-proceed
-					return errors.Join(err, pool.query(ctx))
-				}).Apply(ctx, span(0, 0)))
-		}
-		first, err := pool.open(ctx)
-		require.NoError(t, err)
-		second, err := pool.open(ctx)
-		require.NoError(t, err)
+		ctx := timeoutContext(t)
 
-		running.Go(func() { handle(first, 0) })
-		<-inCall
-		running.Go(func() { handle(second, 1) })
-		running.Go(func() {
-			if late, err := pool.open(ctx); assert.NoError(t, err) {
-				handle(late, 2)
+		// Independent packages open the same pool of two connections. Their functions also query it.
+		pool := w.newSharedPool(2)
+		first := pool.open()
+		second := pool.open()
+		inFirstCall := w.newBreakpoint()
+		handle := func(db database, n int64) error {
+			apply := func(ctx context.Context, exec execute, _ []event) error {
+				err := exec(ctx, `insert into effects (event) values ($1)`, n)
+				inFirstCall.pause()
+				return errors.Join(err, pool.query(ctx))
 			}
+			return db.eventLedger(strconv.FormatInt(n, 10), w.partition("0"), apply).Apply(ctx, span(0, 0))
+		}
+
+		// One call uses the whole budget. The second package's call waits, and so does a third that is only starting.
+		finishFirst := inFirstCall.runUntilPaused(func() error { return handle(first, 0) })
+		secondHandled := w.inBackground(func() error { return handle(second, 1) })
+		thirdHandled := w.inBackground(func() error {
+			third, err := pool.tryOpen(ctx)
+			if err != nil {
+				return err
+			}
+			return handle(third, 2)
 		})
-		assert.Eventually(t, func() bool {
-			users, _ := pool.users()
-			return users == 3
-		}, time.Minute, 10*time.Millisecond, "the others wait")
-		close(proceed)
-		running.Wait()
+		w.await("the others wait for the budget", func() bool { return pool.users() == 3 })
+
+		// Each function in turn gets the free connection for its query.
+		require.NoError(t, finishFirst())
+		require.NoError(t, secondHandled())
+		require.NoError(t, thirdHandled())
 		w.requireEffects(3)
 
-		cancel()
-		_, err = pool.open(ctx)
-		require.ErrorIs(t, err, context.Canceled)
-		_, isListed := pool.users()
-		require.False(t, isListed, "the table keeps the pool alive")
+		// An unused budget is dropped, or it would keep the pool alive.
+		require.False(t, pool.hasBudget())
 	})
 }
 
-// A function hangs and ignores its context. Other calls get its place in the pool, the pool can be closed, and its
-// transaction has no effect when it wakes up.
+// A canceled wait leaves no budget behind, which would keep the pool alive.
+func TestBudget_IsDroppedAfterCanceledWait(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		pool := newWorld(t, c).newSharedPool(2)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+
+		_, err := pool.tryOpen(ctx)
+		require.ErrorIs(t, err, context.Canceled)
+		require.False(t, pool.hasBudget())
+	})
+}
+
+// A function that ignores its canceled context blocks neither other calls nor the pool's Close, and has no effect.
 func TestBudget_HungFunctionLosesConnection(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
+		const insert = `insert into effects (event) values (0)`
 		w := newWorld(t, c)
-		pool := w.sharedPool(2)
-		db, err := pool.open(t.Context())
-		require.NoError(t, err)
-		insert := func(ctx context.Context, do execute, _ []event) error {
-			return do(ctx, `insert into effects (event) values (0)`)
-		}
+		pool := w.newSharedPool(2)
+		db := pool.open()
 
-		canceled, cancel := context.WithCancel(t.Context())
-		hangs, returned := make(chan struct{}), make(chan error, 1)
-		wake := sync.OnceFunc(func() { close(hangs) })
-		defer wake()
-		go func() {
-			returned <- db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
-				err := insert(ctx, do, nil)
-				cancel()
-				<-hangs
-				assert.True(t, err == nil && insert(context.WithoutCancel(ctx), do, nil) != nil, "only the first insert works")
-				return nil
-			}).Apply(canceled, span(0, 0))
-		}()
-		<-canceled.Done()
+		// A function has inserted its effect and hangs, with the only unit of the budget. Its context is canceled.
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
 
-		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-		defer stop()
-		next := db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
-			return errors.Join(insert(ctx, do, nil), pool.query(ctx))
+		var lateInsert error
+		wake := w.startWith("hung", db).pauseBefore(ctx, 0, func(ctx context.Context, exec execute) error {
+			lateInsert = exec(context.WithoutCancel(ctx), insert)
+			return nil
 		})
-		require.NoError(t, next.Apply(ctx, span(0, 0)))
+		cancel()
+
+		// The next call gets both connections, and the pool can be closed.
+		next := w.startWith("next", db)
+		next.beforeCommit = func(ctx context.Context, _ execute) error { return pool.query(ctx) }
+		require.NoError(t, next.handleContext(timeoutContext(t), 0, 0))
 		pool.close()
 
-		wake()
-		require.Error(t, <-returned)
+		// The function wakes up. Its statements fail, and so does its call, although it returns nil.
+		require.Error(t, wake())
+		require.Error(t, lateInsert)
 		w.requireEffects(1)
 	})
 }
 
-// Databases whose calls keep deadlocking are serialized together. A single deadlock changes nothing.
+// The databases of a pool whose calls keep deadlocking take turns. A single deadlock may be a coincidence, and costs no
+// concurrency.
 func TestBudget_RepeatedDeadlocksSerializeCalls(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
-		pool := w.sharedPool(4)
-		startAfter := func(partition string, deadlocks int) *process {
-			db, err := pool.open(t.Context())
-			require.NoError(t, err)
-			p := &process{world: w, name: partition, db: db}
-			p.use(partition, func(ctx context.Context, do execute, _ []event) error {
-				if deadlocks--; deadlocks < 0 {
-					return nil
-				}
-				return do(ctx, `do $$ begin raise deadlock_detected; end $$`)
-			})
-			require.NoError(t, p.handle(9, 9))
-			p.use(partition, p.apply)
-			return p
-		}
-		first, second, unlucky := startAfter("0", 2), startAfter("1", 2), startAfter("2", 1)
-		finish, returned := first.hold(), make(chan error, 1)
-		go func() { returned <- second.handle(1, 1) }()
-		require.Eventually(t, func() bool {
-			users, _ := pool.users()
-			return users == 2 || second.calls.Load() > 0
-		}, time.Minute, 10*time.Millisecond)
+		pool := w.newSharedPool(4)
+		first := pool.startAfterDeadlocks("0", 2)
+		second := pool.startAfterDeadlocks("1", 2)
+		unlucky := pool.startAfterDeadlocks("2", 1)
+
+		// The first database has its turn, and the second one wants it.
+		finishFirst := first.pauseBeforeCommit(0)
+		secondHandled := w.inBackground(func() error { return second.handle(1, 1) })
+		w.await("the second call waits or runs", func() bool { return pool.users() == 2 || second.calls.Load() > 0 })
+
+		// The one with a single deadlock overtakes it.
 		require.NoError(t, unlucky.handle(2, 2))
 		require.Zero(t, second.calls.Load())
 
-		require.NoError(t, finish())
-		require.NoError(t, <-returned)
+		// The second call follows the first.
+		require.NoError(t, finishFirst())
+		require.NoError(t, secondHandled())
 		w.requireEffects(3)
 	})
+}
+
+// sharedPool is a pool of any driver, on which several databases can be opened.
+type sharedPool struct {
+	world   *world
+	key     any // in budgets
+	tryOpen func(ctx context.Context) (database, error)
+	query   func(ctx context.Context) error // outside of a transaction
+	close   func()
+}
+
+func (w *world) newSharedPool(size int32) sharedPool {
+	w.t.Helper()
+
+	if w.client.name == pgxClient.name {
+		pool := w.newPgxPool(w.url(), size)
+		open := func(ctx context.Context) (database, error) {
+			db, err := Pgx(ctx, pool)
+			return databaseOf[pgx.Tx]{db, usePgx}, err
+		}
+
+		return sharedPool{world: w, key: pool, tryOpen: open, query: pool.Ping, close: pool.Close}
+	}
+
+	pool := pgtest.Open(w.t, w.url())
+	pool.SetMaxOpenConns(int(size))
+	open := func(ctx context.Context) (database, error) {
+		db, err := SQL(ctx, pool)
+		return databaseOf[*sql.Tx]{db, useSQL}, err
+	}
+	closePool := func() { require.NoError(w.t, pool.Close()) }
+
+	return sharedPool{world: w, key: pool, tryOpen: open, query: pool.PingContext, close: closePool}
+}
+
+//nolint:ireturn // The type depends on the driver.
+func (p sharedPool) open() database {
+	p.world.t.Helper()
+	db, err := p.tryOpen(p.world.t.Context())
+	require.NoError(p.world.t, err)
+	return db
+}
+
+// startAfterDeadlocks returns the handler of a partition, on a database of its own. One of its calls has deadlocked the
+// given number of times, and then succeeded without an effect.
+func (p sharedPool) startAfterDeadlocks(partition string, deadlocks int) *process {
+	p.world.t.Helper()
+	handler := p.world.startWith(partition, p.open())
+
+	handler.use(partition, func(ctx context.Context, exec execute, _ []event) error {
+		if deadlocks == 0 {
+			return nil
+		}
+
+		deadlocks--
+		return exec(ctx, `do $$ begin raise deadlock_detected; end $$`)
+	})
+	require.NoError(p.world.t, handler.handle(9, 9))
+
+	handler.use(partition, handler.apply)
+	return handler
+}
+
+// users returns how many calls hold a unit of the pool's budget or wait for one.
+func (p sharedPool) users() int {
+	budgets.Lock()
+	defer budgets.Unlock()
+
+	if b := budgets.byPool[p.key]; b != nil {
+		return b.users
+	}
+
+	return 0
+}
+
+func (p sharedPool) hasBudget() bool {
+	budgets.Lock()
+	defer budgets.Unlock()
+
+	return budgets.byPool[p.key] != nil
 }

@@ -10,43 +10,50 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 )
 
+// A request removes the later events of one partition from the record, and is carried out only once. Otherwise a former
+// owner could make the record forget the events that have been applied since.
 func TestForget_RemovesLaterNumbersOnce(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		a := w.start("a")
 		require.NoError(t, a.handle(0, 9))
-		a.use("1", a.apply)
-		require.NoError(t, a.handle(0, 9))
+		require.NoError(t, a.alsoOwn("1").handle(0, 9))
 
-		b := w.start("b")
-		require.NoError(t, b.ledger.Forget(t.Context(), "request", 3))
-		require.NoError(t, b.handle(0, 11))
-		require.Equal(t, 8, w.number(`select count(*) from effects where process = 'b' and event > 3`))
-		require.EqualValues(t, 4, b.duplicates.Load())
+		// The next owner of partition 0 forgets the events after 3, and applies them again.
+		next := w.start("next")
+		require.NoError(t, next.ledger.Forget(t.Context(), "request", 3))
+		require.NoError(t, next.handle(0, 11))
+		require.Equal(t, 8, w.queryInt(`select count(*) from effects where process = 'next' and event > 3`))
+		require.EqualValues(t, 4, next.duplicates.Load())
 
 		// An owner that was paused carries out the same request.
 		require.NoError(t, w.start("late").ledger.Forget(t.Context(), "request", 3))
+
+		// That has no effect, and the other partition was never affected.
 		for partition, last := range map[string]int64{"0": 11, "1": 9} {
-			b.use(partition, b.apply)
-			require.NoError(t, b.ledger.Resume(t.Context(), "", true))
-			require.Equal(t, []consumer.Range{{From: 0, To: last}}, b.ledger.Record().Applied)
+			reader := next.alsoOwn(partition)
+			require.NoError(t, reader.takeOver(t.Context()))
+			require.Equal(t, []consumer.Range{{From: 0, To: last}}, reader.ledger.Record().Applied)
 		}
 	})
 }
 
+// A call that is still open must not write forgotten events back into the record.
 func TestForget_WaitsForTransactionsOfFormerOwner(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
-		a, b := w.start("a"), w.start("b")
-		finish := a.hold()
+		former := w.start("former")
+		next := w.start("next")
 
-		forgotten := make(chan error, 1)
-		go func() { forgotten <- b.ledger.Forget(t.Context(), "request", -1) }()
-		w.awaitLock()
-		_ = finish() // It commits, or it is terminated.
-		require.NoError(t, <-forgotten)
+		// The next owner is to forget all events while the former one is applying event 0.
+		resume := former.pauseBeforeCommit(0)
+		forgotten := w.inBackground(func() error { return next.ledger.Forget(t.Context(), "request", -1) })
+		w.awaitBlocked(1)
 
-		b.resume("", true)
-		require.Empty(t, b.ledger.Record().Applied)
+		// Whether that call commits or is terminated, the record ends up empty.
+		_ = resume()
+		require.NoError(t, forgotten())
+		next.claim("")
+		require.Empty(t, next.ledger.Record().Applied)
 	})
 }

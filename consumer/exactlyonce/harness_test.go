@@ -5,6 +5,7 @@ package exactlyonce
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"os"
 	"sync"
@@ -13,248 +14,103 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
-	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
+// Each test has a [world], which is a Postgres database of its own. Most tests then call ledgers directly, through a
+// [process] or [world.openPart], to control the order of calls. They need no etcd, so any number of processes can
+// believe that they own the same partition.
+
 func TestMain(m *testing.M) {
 	testkit.RaiseParallelism()
 	status := m.Run()
+
 	if err := pgtest.CloseShared(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		status = max(status, 1)
 	}
+
 	os.Exit(status)
 }
 
-// execute executes a statement in the transaction of a call.
-type execute func(ctx context.Context, statement string, args ...any) error
-
-// event has its sequence number as its value.
-type event = consumer.Event[int64]
-
-// span returns the events from first to last.
-func span(first, last int64) []event {
-	var events []event
-	for n := first; n <= last; n++ {
-		events = append(events, event{Value: n, Position: tenure.At(n)})
-	}
-	return events
-}
-
-func isTransient(err error) bool {
-	class, _ := retry.ClassOf(err)
-	return class == retry.Transient
-}
-
-// client is a Postgres driver. open returns a database with its own pool.
-type client struct {
-	name string
-	open func(w *world, url string) database
-}
-
-type (
-	applyEvents func(ctx context.Context, do execute, events []event) error
-	applyStep   func(ctx context.Context, do execute, part job.Part, cursor *int) (done bool, err error)
-)
-
-// database is a Database of any driver. Most tests call its ledgers directly, to control the order of calls.
-type database interface {
-	events(name string, size int, apply applyEvents) consumer.Handler[int64]
-	steps(name string, step applyStep) job.Handler
-	eventLedger(name string, p *consumer.Partition, apply applyEvents) consumer.Ledger[int64]
-	partLedger(name string, part job.Part, step applyStep) job.Ledger
-}
-
-type databaseOf[Tx any] struct {
-	db  *Database[Tx]
-	use func(tx Tx) execute
-}
-
-func (d databaseOf[Tx]) apply(apply applyEvents) func(context.Context, Tx, []event) error {
-	return func(ctx context.Context, tx Tx, events []event) error { return apply(ctx, d.use(tx), events) }
-}
-
-func (d databaseOf[Tx]) step(step applyStep) func(context.Context, Tx, job.Part, *int) (bool, error) {
-	return func(ctx context.Context, tx Tx, part job.Part, cursor *int) (bool, error) {
-		return step(ctx, d.use(tx), part, cursor)
-	}
-}
-
-func (d databaseOf[Tx]) events(name string, size int, apply applyEvents) consumer.Handler[int64] {
-	return Events(d.db, name, size, time.Millisecond, d.apply(apply))
-}
-
-func (d databaseOf[Tx]) steps(name string, step applyStep) job.Handler {
-	return Steps(d.db, name, d.step(step))
-}
-
-func (d databaseOf[Tx]) eventLedger(name string, p *consumer.Partition, apply applyEvents) consumer.Ledger[int64] {
-	return newEventLedger(d.db, name, p, d.apply(apply))
-}
-
-//nolint:ireturn // The type depends on the driver.
-func (d databaseOf[Tx]) partLedger(name string, part job.Part, step applyStep) job.Ledger {
-	return &partLedger[Tx, int]{db: d.db, name: name, part: part, step: d.step(step)}
-}
-
-func usePgx(tx pgx.Tx) execute {
-	return func(ctx context.Context, statement string, args ...any) error {
-		_, err := tx.Exec(ctx, statement, args...)
-		return err
-	}
-}
-
-func useSQL(tx *sql.Tx) execute {
-	return func(ctx context.Context, statement string, args ...any) error {
-		_, err := tx.ExecContext(ctx, statement, args...)
-		return err
-	}
-}
-
-func clients() []client {
-	return []client{
-		{"pgx", func(w *world, url string) database { return databaseOf[pgx.Tx]{w.pgx(url), usePgx} }},
-		{"database/sql", func(w *world, url string) database { return databaseOf[*sql.Tx]{w.sql(url), useSQL} }},
-	}
-}
-
-// forEachClient runs a test with each driver at the same time.
-func forEachClient(t *testing.T, test func(t *testing.T, c client)) {
-	t.Helper()
-	t.Parallel()
-	for _, c := range clients() {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			test(t, c)
-		})
-	}
-}
-
-// world is a database with the effects of events, and the partition that they are from. The function apply inserts one
-// effect for each event.
+// world is a database with the table "effects", into which a [process] inserts one row for each event that it applies.
 type world struct {
 	t      *testing.T
 	server *pgtest.Server
 	client client
 	group  tenure.Group
-	name   string
-	db     *sql.DB
+	name   string  // of the database
+	db     *sql.DB // for the test's own statements
 
-	opened    func()                // if not nil, pools open all connections at once, and then call it
-	configure func(*pgx.ConnConfig) // if not nil, it changes the settings of pools that are opened from now on
+	// These are optional, and affect the pools that are opened from now on.
+	configure    func(*pgx.ConnConfig)
+	onPoolFilled func() // makes a pool open all its connections before it is used, and is called after that
 }
 
 // newWorld creates a database with settings, such as "synchronous_commit = off".
 func newWorld(t *testing.T, c client, settings ...string) *world {
 	t.Helper()
-	return newWorldOn(t, c, pgtest.Shared(t), settings...)
+	w := newWorldOn(t, c, pgtest.Shared(t))
+	for _, setting := range settings {
+		w.exec(`alter database ` + w.name + ` set ` + setting)
+	}
+
+	return w
 }
 
-func newWorldOn(t *testing.T, c client, server *pgtest.Server, settings ...string) *world {
+func newWorldOn(t *testing.T, c client, server *pgtest.Server) *world {
 	t.Helper()
 	name, err := server.NewDatabase()
 	require.NoError(t, err)
+
 	w := &world{
-		t: t, server: server, client: c, group: tenure.NewGroup("orders", "billing"), name: name,
-		db: pgtest.Open(t, server.URL(name)),
+		t:      t,
+		server: server,
+		client: c,
+		group:  tenure.NewGroup("orders", "billing"),
+		name:   name,
+		db:     pgtest.Open(t, server.URL(name)),
 	}
 	w.exec(`create table effects (id bigserial, stream text, event bigint, process text)`)
-	for _, setting := range settings {
-		w.exec(`alter database ` + name + ` set ` + setting)
-	}
+
 	return w
+}
+
+// startServer starts a server that the test may stop or replace.
+func startServer(t *testing.T) *pgtest.Server {
+	t.Helper()
+	pgtest.Shared(t) // fails the test without Postgres
+
+	server, err := pgtest.New()
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, server.Close()) })
+
+	return server
 }
 
 func (w *world) url() string { return w.server.URL(w.name) }
 
-// open returns the database with a new pool.
-//
-//nolint:ireturn // The type depends on the driver.
-func (w *world) open() database { return w.client.open(w, w.url()) }
+// urlAs returns the URL for another Postgres user.
+func (w *world) urlAs(role string) string {
+	return "postgres://" + role + "@" + w.server.Addr() + "/" + w.name + "?sslmode=disable"
+}
+
+// startProxy starts a proxy in front of the server, and returns the database's URL through it.
+func (w *world) startProxy() (proxy *faultproxy.Proxy, url string) {
+	w.t.Helper()
+	proxy = faultproxy.New(w.t, w.server.Addr())
+	return proxy, pgtest.URL(proxy.Addr(), w.name)
+}
 
 func (w *world) partition(id string) *consumer.Partition {
 	return &consumer.Partition{Group: w.group, ID: id}
-}
-
-// pgxLedger returns a ledger of partition 0 whose function gets the driver's own transaction.
-func (w *world) pgxLedger(
-	db *Database[pgx.Tx], name string, apply func(context.Context, pgx.Tx, []event) error,
-) *eventLedger[pgx.Tx, int64] {
-	return newEventLedger(db, name, w.partition("0"), apply)
-}
-
-// connections is the size of each pool.
-const connections = 12
-
-func (w *world) pgxPool(url string) *pgxpool.Pool {
-	w.t.Helper()
-	config, err := pgxpool.ParseConfig(url)
-	require.NoError(w.t, err)
-	config.MaxConns = connections
-	if w.configure != nil {
-		w.configure(config.ConnConfig)
-	}
-	pool, err := pgxpool.NewWithConfig(w.t.Context(), config)
-	require.NoError(w.t, err)
-	w.t.Cleanup(pool.Close)
-	return pool
-}
-
-func (w *world) pgx(url string) *Database[pgx.Tx] {
-	w.t.Helper()
-	pool := w.pgxPool(url)
-	if w.opened != nil {
-		var all []*pgxpool.Conn
-		for range connections {
-			conn, err := pool.Acquire(w.t.Context())
-			require.NoError(w.t, err)
-			all = append(all, conn)
-		}
-		for _, conn := range all {
-			conn.Release()
-		}
-		w.opened()
-	}
-	db, err := Pgx(w.t.Context(), pool)
-	require.NoError(w.t, err)
-	return db
-}
-
-func (w *world) sql(url string) *Database[*sql.Tx] {
-	w.t.Helper()
-	config, err := pgx.ParseConfig(url)
-	require.NoError(w.t, err)
-	if w.configure != nil {
-		w.configure(config)
-	}
-	pool := stdlib.OpenDB(*config)
-	w.t.Cleanup(func() { _ = pool.Close() })
-	pool.SetMaxOpenConns(connections)
-	pool.SetMaxIdleConns(connections)
-	if w.opened != nil {
-		var all []*sql.Conn
-		for range connections {
-			conn, err := pool.Conn(w.t.Context())
-			require.NoError(w.t, err)
-			all = append(all, conn)
-		}
-		for _, conn := range all {
-			require.NoError(w.t, conn.Close())
-		}
-		w.opened()
-	}
-	db, err := SQL(w.t.Context(), pool)
-	require.NoError(w.t, err)
-	return db
 }
 
 func (w *world) exec(statement string) {
@@ -263,44 +119,13 @@ func (w *world) exec(statement string) {
 	require.NoError(w.t, err)
 }
 
-func (w *world) number(query string, args ...any) (n int) {
+func (w *world) queryInt(query string, args ...any) (n int) {
 	w.t.Helper()
 	require.NoError(w.t, w.db.QueryRowContext(w.t.Context(), query, args...).Scan(&n))
 	return n
 }
 
-// requireEffects requires that the events from 0 on have one effect each.
-func (w *world) requireEffects(events int) {
-	w.t.Helper()
-	require.Equal(w.t, events, w.number(`select count(*) from effects`))
-	require.Equal(w.t, events, w.number(`select count(distinct event) from effects where event < $1`, events))
-}
-
-// awaitLock waits until a statement waits for a lock.
-func (w *world) awaitLock() {
-	w.t.Helper()
-	w.awaitLocks(1)
-}
-
-// awaitLocks waits until at least that many statements wait for locks.
-func (w *world) awaitLocks(statements int) {
-	w.t.Helper()
-	require.Eventually(w.t, func() bool {
-		return w.number(`select count(*) from pg_stat_activity
-			where datname = current_database() and wait_event_type = 'Lock'`) >= statements
-	}, time.Minute, 10*time.Millisecond)
-}
-
-// awaitTakeover waits until one of the statements of a takeover waits for a lock.
-func (w *world) awaitTakeover() {
-	w.t.Helper()
-	require.Eventually(w.t, func() bool {
-		return w.number(`select count(*) from pg_stat_activity where datname = current_database()
-			and wait_event_type = 'Lock' and query ~ 'from \(select count|with old as|with newest as|on conflict \(handler'`) > 0
-	}, time.Minute, 10*time.Millisecond)
-}
-
-// inTransaction executes a statement in a transaction of another program, which stays open until the test ends.
+// inTransaction executes a statement in a transaction of another program. It is rolled back when the test ends.
 func (w *world) inTransaction(statement string) *sql.Tx {
 	w.t.Helper()
 	tx, err := w.db.BeginTx(w.t.Context(), nil)
@@ -312,109 +137,210 @@ func (w *world) inTransaction(statement string) *sql.Tx {
 	return tx
 }
 
-// process is a process with its own connections, which believes that it owns partition 0.
-type process struct {
-	world      *world
-	name       string
-	db         database
-	ledger     consumer.Ledger[int64]
-	generation string
-	before     func(ctx context.Context, do execute, events []event) error // COMMIT
-	calls      atomic.Int64
-	duplicates atomic.Int64
-	held       atomic.Pointer[heldCall] // the next call, if it is held
+func (w *world) countEffects() int {
+	w.t.Helper()
+	return w.queryInt(`select count(*) from effects`)
 }
 
-// heldCall is a call of apply that waits before it returns.
-type heldCall struct{ inCall, proceed chan struct{} }
+// currentEpoch returns the epoch of the only record.
+func (w *world) currentEpoch() int {
+	w.t.Helper()
+	return w.queryInt(`select epoch from tenure_stream`)
+}
 
-// hold calls the handler with event 0, and returns when apply has inserted its effect. finish lets the first call of
-// apply return, and returns what the handler does.
-func (p *process) hold() (finish func() error) {
-	p.world.t.Helper()
-	h := &heldCall{make(chan struct{}), make(chan struct{})}
-	p.held.Store(h)
-	returned := make(chan error, 1)
-	go func() { returned <- p.handle(0, 0) }()
-	select {
-	case <-h.inCall:
-	case err := <-returned:
-		require.FailNow(p.world.t, "the handler has returned", "%v", err)
+// countBackends counts the connections to the database that match a condition on pg_stat_activity.
+func (w *world) countBackends(condition string) int {
+	w.t.Helper()
+	return w.queryInt(`select count(*) from pg_stat_activity where datname = current_database() and ` + condition)
+}
+
+// requireEffects requires that the given number of events, counted from 0, have one effect each, and no others have.
+func (w *world) requireEffects(events int) {
+	w.t.Helper()
+	require.Equal(w.t, events, w.countEffects())
+	require.Equal(w.t, events, w.queryInt(`select count(distinct event) from effects where event < $1`, events))
+}
+
+func requireClass(t *testing.T, want retry.Class, err error) {
+	t.Helper()
+	require.Error(t, err)
+
+	class, _ := retry.ClassOf(err)
+	require.Equal(t, want, class, "%v", err)
+}
+
+// errOwn is an error of the user's function that has nothing to do with Postgres.
+var errOwn = errors.New("no such customer")
+
+// await waits until a condition holds. Unlike require.Eventually, it checks it in the test's goroutine, so the
+// condition may use require.
+func (w *world) await(what string, holds func() bool) {
+	w.t.Helper()
+	w.awaitWithin(time.Minute, what, holds)
+}
+
+func (w *world) awaitWithin(limit time.Duration, what string, holds func() bool) {
+	w.t.Helper()
+	for began := time.Now(); !holds(); <-time.After(10 * time.Millisecond) {
+		require.Less(w.t, time.Since(began), limit, "timed out waiting until %s", what)
 	}
-	finish = sync.OnceValue(func() error {
-		close(h.proceed)
-		return <-returned
+}
+
+// awaitEffects waits until there are at least that many effects.
+func (w *world) awaitEffects(effects int) {
+	w.t.Helper()
+	w.await("the events are applied", func() bool { return w.countEffects() >= effects })
+}
+
+// awaitBlocked waits until at least that many statements wait for locks.
+func (w *world) awaitBlocked(statements int) {
+	w.t.Helper()
+	w.await("statements are blocked", func() bool { return w.countBackends(`wait_event_type = 'Lock'`) >= statements })
+}
+
+// awaitBlockedTakeover waits until one of the statements of a takeover waits for a lock.
+func (w *world) awaitBlockedTakeover() {
+	w.t.Helper()
+	const isTakeover = `query ~ 'from \(select count|with old as|with newest as|on conflict \(handler'`
+
+	w.await("a takeover is blocked", func() bool {
+		return w.countBackends(`wait_event_type = 'Lock' and `+isTakeover) > 0
 	})
-	p.world.t.Cleanup(func() { _ = finish() }) // even if the test has failed
-	return finish
 }
 
-func (w *world) start(name string) *process {
-	w.t.Helper()
-	return w.startAt(name, w.url())
+// timeoutContext returns a context that outlasts terminateAfter by far. It only ends a test that would hang.
+func timeoutContext(t *testing.T) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	return ctx
 }
 
-func (w *world) startAt(name, url string) *process {
-	w.t.Helper()
-	p := &process{world: w, name: name, db: w.client.open(w, url)}
-	p.use("0", p.apply)
-	return p
+// inBackground calls f in a goroutine. wait returns its result. The test does not end before f has returned.
+func (w *world) inBackground(f func() error) (wait func() error) {
+	returned := make(chan error, 1)
+	go func() { returned <- f() }()
+
+	wait = sync.OnceValue(func() error { return <-returned })
+	w.t.Cleanup(func() { _ = wait() })
+	return wait
 }
 
-// observable is an eventLedger of any driver.
-type observable interface{ observeDuplicates(sum *atomic.Int64) }
-
-func (l *eventLedger[Tx, T]) observeDuplicates(sum *atomic.Int64) {
-	l.countDuplicates = func(events int) { sum.Add(int64(events)) }
+// execInBackground executes a statement of another program that is expected to block.
+func (w *world) execInBackground(ctx context.Context, statement string) (wait func() error) {
+	return w.inBackground(func() error {
+		_, err := w.db.ExecContext(ctx, statement)
+		return err
+	})
 }
 
-// use replaces the process's ledger.
-func (p *process) use(partition string, apply applyEvents) {
-	p.ledger = p.db.eventLedger("effects", p.world.partition(partition), apply)
+// concurrently calls f with each number from first to last, each in its own goroutine, and returns the results.
+func concurrently(first, last int64, f func(n int64) error) []error {
+	results := make([]error, last-first+1)
 
-	ledger, ok := p.ledger.(observable)
-	require.True(p.world.t, ok)
-	ledger.observeDuplicates(&p.duplicates)
+	var calls sync.WaitGroup
+	for n := first; n <= last; n++ {
+		calls.Go(func() { results[n-first] = f(n) })
+	}
+	calls.Wait()
+
+	return results
 }
 
-// resume replaces the process's ledger with one that has resumed in a generation.
-func (p *process) resume(generation string, adopt bool) {
-	p.world.t.Helper()
-	p.use("0", p.apply)
-	require.NoError(p.world.t, p.ledger.Resume(p.world.t.Context(), generation, adopt))
-
-	p.generation = p.ledger.Record().Generation
+func requireNoErrors(t *testing.T, results []error) {
+	t.Helper()
+	require.NoError(t, errors.Join(results...))
 }
 
-func (p *process) apply(ctx context.Context, do execute, events []event) error {
-	p.calls.Add(1)
-	for _, event := range events {
-		err := do(ctx, `insert into effects (stream, event, process) values ($1, $2, $3)`,
-			event.Position.Generation(), event.Value, p.name)
-		if err != nil {
-			return err
+// newBarrier returns a function that blocks until it has been called the given number of times, or the test ends.
+func (w *world) newBarrier(calls int64) (meet func()) {
+	var arrived atomic.Int64
+	complete := make(chan struct{})
+
+	return func() {
+		if arrived.Add(1) == calls {
+			close(complete)
+		}
+
+		select {
+		case <-complete:
+		case <-w.t.Context().Done():
 		}
 	}
-	if h := p.held.Swap(nil); h != nil {
-		close(h.inCall)
-		<-h.proceed
-		return nil
-	}
-	if p.before != nil {
-		return p.before(ctx, do, events)
-	}
-	return nil
 }
 
-func (p *process) applyAll(ctx context.Context, first, last int64) error {
-	events := span(first, last)
-	for i := range events {
-		events[i].Position = events[i].Position.WithGeneration(p.generation)
-	}
-	return p.ledger.Apply(ctx, events)
+// breakpoint pauses the first goroutine that reaches it, as if its process were paused there.
+type breakpoint struct {
+	world      *world
+	wasReached atomic.Bool
+	reached    chan struct{}
+	resumed    chan struct{}
 }
 
-// handle handles the events from first to last in one call.
-func (p *process) handle(first, last int64) error {
-	return p.applyAll(p.world.t.Context(), first, last)
+func (w *world) newBreakpoint() *breakpoint {
+	return &breakpoint{world: w, reached: make(chan struct{}), resumed: make(chan struct{})}
+}
+
+// pause blocks its first caller until resume is called, or the test ends. Later callers pass.
+func (b *breakpoint) pause() {
+	if b.wasReached.Swap(true) {
+		return
+	}
+
+	close(b.reached)
+	select {
+	case <-b.resumed:
+	case <-b.world.t.Context().Done():
+	}
+}
+
+func (b *breakpoint) resume() { close(b.resumed) }
+
+// runUntilPaused calls f in the background, and returns once it is paused at the breakpoint. resume lets f continue,
+// and returns its result.
+func (b *breakpoint) runUntilPaused(f func() error) (resume func() error) {
+	b.world.t.Helper()
+	returned := make(chan struct{})
+	wait := b.world.inBackground(func() error {
+		defer close(returned)
+		return f()
+	})
+
+	select {
+	case <-b.reached:
+	case <-returned:
+		require.FailNow(b.world.t, "the call has returned before the breakpoint", "%v", wait())
+	}
+
+	return func() error {
+		b.resume()
+		return wait()
+	}
+}
+
+// ownership is the context of a handler. After expire, it is that of a process that has just resumed from a pause: Err
+// finds that the lease has expired, but no timer has fired.
+type ownership struct {
+	context.Context
+
+	cancel     context.CancelFunc
+	hasExpired atomic.Bool
+}
+
+func newOwnership(t *testing.T) *ownership {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+
+	return &ownership{Context: ctx, cancel: cancel}
+}
+
+func (o *ownership) expire() { o.hasExpired.Store(true) }
+
+func (o *ownership) Err() error {
+	if o.hasExpired.Load() {
+		o.cancel()
+	}
+
+	return o.Context.Err()
 }

@@ -6,34 +6,226 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/stretchr/testify/assert"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // The function's transaction supports everything that a pgx transaction does, except ending it.
-func TestPgx_TransactionMethods(t *testing.T) { //nolint:gocognit // The ways have nothing in common.
+func TestPgx_TransactionMethods(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, clients()[0])
-	const insert = `insert into effects (event) values ($1)`
-	read := func(rows pgx.Rows, err error) error {
-		if err != nil {
-			return err
+	w := newWorld(t, pgxClient)
+	db := w.openPgx(w.url())
+	ways := waysToInsert()
+
+	// Each way must work alone, and leave the transaction usable for another statement.
+	for first := range ways {
+		for _, sequence := range [][]string{{first}, {first, "QueryRow"}, {first, "SendBatch"}} {
+			w.exec(`truncate effects`)
+			name := strings.Join(sequence, ", then ")
+			ledger := w.pgxLedger(db, name, func(ctx context.Context, tx pgx.Tx, _ []event) (err error) {
+				for _, way := range sequence {
+					err = errors.Join(err, ways[way](ctx, tx))
+				}
+				return err
+			})
+
+			// The event is recorded with its effects, so a second call adds none.
+			for range 2 {
+				require.NoError(t, ledger.Apply(t.Context(), span(0, 0)), name)
+			}
+			require.Equal(t, len(sequence), w.countEffects(), name)
 		}
-		events, err := pgx.CollectRows(rows, pgx.RowTo[int64])
-		if err == nil && len(events) != 1 {
-			err = errors.New("expected one row")
-		}
-		return err
 	}
-	ways := map[string]func(ctx context.Context, tx pgx.Tx) error{
+}
+
+// With pgx, a call with one statement or one pgx.Batch takes three round trips, like a plain transaction. A step takes
+// one more, to store its cursor.
+func TestPgx_RoundTrips(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+	db, roundTrips := w.openCountingRoundTrips()
+	a := w.startWith("a", databaseOf[pgx.Tx]{db, usePgx})
+
+	require.EqualValues(t, 3, roundTrips(func(n int64) { require.NoError(t, a.handle(n, n)) }))
+
+	batched := w.pgxLedger(db, "batched", insertBatch)
+	require.EqualValues(t, 3, roundTrips(func(n int64) {
+		require.NoError(t, batched.Apply(t.Context(), span(100*n, 100*n+99)))
+	}))
+
+	part := a.db.partLedger("rows", w.part(), func(ctx context.Context, exec execute, _ job.Part, _ *int) (bool, error) {
+		return false, exec(ctx, `select 1`)
+	})
+	require.EqualValues(t, 4, roundTrips(func(int64) { w.requireStep(part, "0") }))
+}
+
+// If the record's statement cannot be prepared, pgx does not send BEGIN either. The function must not be called then:
+// Postgres would commit whatever it sent on the connection, with each retry.
+func TestApply_ConnIsNeverOutsideTransaction(t *testing.T) {
+	t.Parallel()
+
+	t.Run("the record is locked", func(t *testing.T) {
+		t.Parallel()
+		w := newWorld(t, pgxClient, "lock_timeout = '200ms'")
+		ledger := w.pgxLedger(w.openPgx(w.url()), "effects", copyText)
+		require.NoError(t, ledger.Apply(t.Context(), span(0, 0)))
+
+		// The table is locked, as by VACUUM FULL. The next call's first try times out, so its retry begins a takeover.
+		vacuum := w.inTransaction(`lock table tenure_events`)
+		ctx, cancel := context.WithCancel(t.Context())
+		handled := w.inBackground(func() error { return ledger.Apply(ctx, span(1, 1)) })
+		w.awaitBlockedTakeover()
+
+		// The call is canceled there.
+		cancel()
+		requireClass(t, retry.Transient, handled())
+
+		// It has left no effect for the next call to repeat.
+		require.NoError(t, vacuum.Rollback())
+		require.NoError(t, ledger.Apply(t.Context(), span(1, 1)))
+		w.requireEffects(2)
+	})
+
+	t.Run("the record is missing", func(t *testing.T) {
+		t.Parallel()
+		w := newWorld(t, pgxClient)
+		ledger := w.pgxLedger(w.openPgx(w.url()), "effects", copyText)
+		require.NoError(t, ledger.Apply(t.Context(), span(0, 0)))
+
+		// Without the tables, every call fails, and has no effect.
+		w.exec(`drop table tenure_events, tenure_stream, tenure_forget, tenure_part, tenure_identity`)
+		for range 3 {
+			requireClass(t, retry.Transient, ledger.Apply(t.Context(), span(1, 1)))
+		}
+		w.requireEffects(1)
+	})
+}
+
+// A function that has not read all results cannot commit. Retrying that forever would hide the mistake.
+func TestApply_UnreadResultsCount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+
+	err := applyWith(w, w.openPgx(w.url()), "effects", leaveBatchOpen(nil))
+	require.ErrorIs(t, err, errUnread)
+	requireClass(t, retry.Counted, err)
+	w.requireEffects(0)
+}
+
+// A step that has not read all results cannot store its cursor. That is its own mistake, not a failure of the record.
+func TestSteps_UnreadResultsCount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+
+	err := stepWith(w, w.openPgx(w.url()), "rows", leaveBatchOpen(nil))
+	require.ErrorIs(t, err, errUnread)
+	requireClass(t, retry.Counted, err)
+	w.requireEffects(0)
+}
+
+// If a function fails while its results are open, the rollback fails too. The error reports that, but keeps the class
+// that the function has given it.
+func TestApply_UnreadResultsKeepClass(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+
+	err := applyWith(w, w.openPgx(w.url()), "effects", leaveBatchOpen(tenure.Permanent(errOwn)))
+	require.ErrorIs(t, err, errUnread)
+	requireClass(t, retry.Permanent, err)
+}
+
+// The function's error counts even if it has left rows open, or pgx cannot encode its values. The connection may be
+// unusable then, but if that looked like an outage, the bad event would be retried forever.
+func TestPgx_ClientErrorsCount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+	db := w.openPgx(w.url())
+
+	for name, fail := range map[string]func(ctx context.Context, tx pgx.Tx) error{
+		"rows of the first statement": failWithOpenRows,
+		"rows of the second statement": func(ctx context.Context, tx pgx.Tx) error {
+			_, _ = tx.Exec(ctx, `select 1`)
+			return failWithOpenRows(ctx, tx)
+		},
+		"an argument out of range": func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, `select $1::smallint`, 1<<20)
+			return err
+		},
+		"an argument out of range in a batch": sendOutOfRange,
+		"such a batch, reported in other words": func(ctx context.Context, tx pgx.Tx) error {
+			_ = sendOutOfRange(ctx, tx)
+			return errOwn
+		},
+		"such a batch, ignored": func(ctx context.Context, tx pgx.Tx) error {
+			_ = sendOutOfRange(ctx, tx)
+			return nil
+		},
+		"such a batch in a savepoint": func(ctx context.Context, tx pgx.Tx) error {
+			return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return sendOutOfRange(ctx, tx) })
+		},
+		"a row that COPY cannot encode": func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, pgx.CopyFromRows([][]any{{"one"}}))
+			return err
+		},
+		"an ignored error": func(ctx context.Context, tx pgx.Tx) error {
+			_, _ = tx.Exec(ctx, `select date '2026-02-30'`)
+			_, err := tx.Exec(ctx, `select 1`)
+			return err
+		},
+	} {
+		t.Log(name)
+		requireClass(t, retry.Counted, applyWith(w, db, name, fail))
+	}
+}
+
+// failWithOpenRows fails while it reads the rows of a query, and does not close them.
+func failWithOpenRows(ctx context.Context, tx pgx.Tx) error {
+	rows, err := tx.Query(ctx, `select generate_series(1, 1000)`)
+	if err == nil && rows.Next() {
+		err = errOwn
+	}
+
+	return err
+}
+
+// sendOutOfRange sends a batch whose second statement pgx cannot encode, so that it closes the connection.
+func sendOutOfRange(ctx context.Context, tx pgx.Tx) error {
+	batch := &pgx.Batch{}
+	batch.Queue(`select $1::smallint`, 1)
+	batch.Queue(`select $1::smallint`, 1<<20)
+
+	return tx.SendBatch(ctx, batch).Close()
+}
+
+// leaveBatchOpen returns a function that inserts an effect in a batch, and returns result without closing the batch.
+func leaveBatchOpen(result error) func(context.Context, pgx.Tx) error {
+	return func(ctx context.Context, tx pgx.Tx) error {
+		batch := &pgx.Batch{}
+		batch.Queue(`insert into effects (event) values (0)`)
+		tx.SendBatch(ctx, batch)
+
+		return result
+	}
+}
+
+// waysToInsert returns functions that each insert one effect, with a different feature of pgx.
+//
+//nolint:gocognit // The ways have nothing in common.
+func waysToInsert() map[string]func(ctx context.Context, tx pgx.Tx) error {
+	const insert = `insert into effects (event) values ($1)`
+
+	return map[string]func(ctx context.Context, tx pgx.Tx) error{
 		"Exec": func(ctx context.Context, tx pgx.Tx) error {
 			inserted, err := tx.Exec(ctx, insert, 1)
 			if inserted.RowsAffected() != 1 {
@@ -50,10 +242,10 @@ func TestPgx_TransactionMethods(t *testing.T) { //nolint:gocognit // The ways ha
 			return err
 		},
 		"Query": func(ctx context.Context, tx pgx.Tx) error {
-			return read(tx.Query(ctx, insert+` returning event`, 1))
+			return readOneRow(tx.Query(ctx, insert+` returning event`, 1))
 		},
 		"Query with an option": func(ctx context.Context, tx pgx.Tx) error {
-			return read(tx.Query(ctx, insert+` returning event`, pgx.QueryExecModeExec, 1))
+			return readOneRow(tx.Query(ctx, insert+` returning event`, pgx.QueryExecModeExec, 1))
 		},
 		"Query without reading": func(ctx context.Context, tx pgx.Tx) error {
 			rows, err := tx.Query(ctx, insert+` returning event`, 1)
@@ -71,12 +263,14 @@ func TestPgx_TransactionMethods(t *testing.T) { //nolint:gocognit // The ways ha
 			return err
 		},
 		"SendBatch": func(ctx context.Context, tx pgx.Tx) error {
-			b, called := &pgx.Batch{}, false
-			b.Queue(insert, 1).Exec(func(pgconn.CommandTag) error {
+			called := false
+			batch := &pgx.Batch{}
+			batch.Queue(insert, 1).Exec(func(pgconn.CommandTag) error {
 				called = true
 				return nil
 			})
-			if err := tx.SendBatch(ctx, b).Close(); err != nil || !called {
+
+			if err := tx.SendBatch(ctx, batch).Close(); err != nil || !called {
 				return errors.Join(err, errors.New("the result was not read"))
 			}
 			return nil
@@ -93,6 +287,7 @@ func TestPgx_TransactionMethods(t *testing.T) { //nolint:gocognit // The ways ha
 			if refused == nil {
 				return errors.New("expected an error")
 			}
+
 			return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
 				_, err := tx.Exec(ctx, insert, 1)
 				return err
@@ -125,26 +320,15 @@ func TestPgx_TransactionMethods(t *testing.T) { //nolint:gocognit // The ways ha
 			return err
 		},
 	}
-	db := w.pgx(w.url())
-	for first, way := range ways {
-		for _, second := range []string{"", "QueryRow", "SendBatch"} {
-			w.exec(`truncate effects`)
-			effects := 1
-			handle := w.pgxLedger(db, first+", then "+second,
-				func(ctx context.Context, tx pgx.Tx, _ []event) error {
-					err := way(ctx, tx)
-					if second != "" {
-						effects = 2
-						err = errors.Join(err, ways[second](ctx, tx))
-					}
-					return err
-				})
-			for range 2 { // The second call has no events left.
-				require.NoError(t, handle.Apply(t.Context(), span(0, 0)), first)
-			}
-			require.Equal(t, effects, w.number(`select count(*) from effects`), "%s, then %s", first, second)
-		}
+}
+
+func readOneRow(rows pgx.Rows, err error) error {
+	if err != nil {
+		return err
 	}
+
+	_, err = pgx.CollectExactlyOneRow(rows, pgx.RowTo[int64])
+	return err
 }
 
 // insertBatch inserts the effects in one round trip.
@@ -153,6 +337,7 @@ func insertBatch(ctx context.Context, tx pgx.Tx, events []event) error {
 	for _, e := range events {
 		batch.Queue(`insert into effects (event) values ($1)`, e.Value)
 	}
+
 	return tx.SendBatch(ctx, batch).Close()
 }
 
@@ -162,131 +347,52 @@ func copyText(ctx context.Context, tx pgx.Tx, events []event) error {
 	for _, e := range events {
 		fmt.Fprintln(&lines, e.Value)
 	}
+
 	_, err := tx.Conn().PgConn().CopyFrom(ctx, strings.NewReader(lines.String()), `copy effects (event) from stdin`)
 	return err
 }
 
-// If the record's statement cannot be prepared, pgx does not send BEGIN either. Postgres would commit whatever the
-// function then sent on the connection, with each retry.
-func TestApply_ConnIsNeverOutsideTransaction(t *testing.T) {
-	t.Parallel()
+// openCountingRoundTrips opens the database with a new pool. roundTrips makes several calls, numbered from 0, and
+// returns how many requests the last one has sent.
+func (w *world) openCountingRoundTrips() (db *Database[pgx.Tx], roundTrips func(call func(n int64)) int64) {
+	w.t.Helper()
+	var requests atomic.Int64
 
-	t.Run("the record is locked", func(t *testing.T) {
-		t.Parallel()
-		w := newWorld(t, clients()[0], "lock_timeout = '200ms'")
-		l := w.pgxLedger(w.pgx(w.url()), "effects", copyText)
-		require.NoError(t, l.Apply(t.Context(), span(0, 0)))
+	config, err := pgxpool.ParseConfig(w.url())
+	require.NoError(w.t, err)
+	config.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+	config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		return countedConn{conn, &requests}, err
+	}
 
-		vacuum := w.inTransaction(`lock table tenure_events`) // as VACUUM FULL does
-		ctx, cancel := context.WithCancel(t.Context())
-		var call sync.WaitGroup
-		call.Go(func() { assert.True(t, isTransient(l.Apply(ctx, span(1, 1)))) })
-		w.awaitTakeover()
-		cancel()
-		call.Wait()
-		require.NoError(t, vacuum.Rollback())
+	pool, err := pgxpool.NewWithConfig(w.t.Context(), config)
+	require.NoError(w.t, err)
+	w.t.Cleanup(pool.Close)
 
-		require.NoError(t, l.Apply(t.Context(), span(1, 1)))
-		w.requireEffects(2)
-	})
+	db, err = Pgx(w.t.Context(), pool)
+	require.NoError(w.t, err)
 
-	t.Run("the record is missing", func(t *testing.T) {
-		t.Parallel()
-		w := newWorld(t, clients()[0])
-		l := w.pgxLedger(w.pgx(w.url()), "effects", copyText)
-		require.NoError(t, l.Apply(t.Context(), span(0, 0)))
-
-		w.exec(`drop table tenure_events, tenure_stream, tenure_forget, tenure_part, tenure_identity`)
-		for range 3 {
-			require.True(t, isTransient(l.Apply(t.Context(), span(1, 1))))
+	return db, func(call func(n int64)) int64 {
+		// These take over the record, and prepare the statements.
+		const warmUps = 5
+		for n := range int64(warmUps) {
+			call(n)
 		}
-		w.requireEffects(1)
-	})
+
+		before := requests.Load()
+		call(warmUps)
+		return requests.Load() - before
+	}
 }
 
-// A function that has not read all results cannot commit. Retrying that forever would hide the mistake.
-func TestApply_UnreadResultsCount(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, clients()[0])
-	forgetClose := func(ctx context.Context, tx pgx.Tx) {
-		batch := &pgx.Batch{}
-		batch.Queue(`insert into effects (event) values (0)`)
-		tx.SendBatch(ctx, batch)
-	}
-	db := w.pgx(w.url())
+type countedConn struct {
+	net.Conn
 
-	err := w.pgxLedger(db, "effects", func(ctx context.Context, tx pgx.Tx, _ []event) error {
-		forgetClose(ctx, tx)
-		return nil
-	}).Apply(t.Context(), span(0, 0))
-	require.ErrorIs(t, err, errUnread)
-	require.False(t, isTransient(err))
-
-	part := &partLedger[pgx.Tx, int]{db: db, name: "rows", part: w.part()}
-	part.step = func(ctx context.Context, tx pgx.Tx, _ job.Part, _ *int) (bool, error) {
-		forgetClose(ctx, tx)
-		return true, nil
-	}
-	_, _, err = part.Step(t.Context())
-	require.ErrorIs(t, err, errUnread)
-	require.False(t, isTransient(err))
-
-	w.requireEffects(0)
+	writes *atomic.Int64
 }
 
-// The function's error counts even if it has left rows open, or pgx cannot encode its values.
-func TestPgx_ClientErrorsCount(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, clients()[0])
-	db := w.pgx(w.url())
-	leaveOpen := func(ctx context.Context, tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, `select generate_series(1, 1000)`)
-		if err == nil && rows.Next() {
-			err = errOwn
-		}
-		return err
-	}
-	sendOutOfRange := func(ctx context.Context, tx pgx.Tx) error {
-		b := &pgx.Batch{}
-		b.Queue(`select $1::smallint`, 1)
-		b.Queue(`select $1::smallint`, 1<<20)
-		return tx.SendBatch(ctx, b).Close()
-	}
-	for name, fail := range map[string]func(ctx context.Context, tx pgx.Tx) error{
-		"rows of the first statement": leaveOpen,
-		"rows of the second statement": func(ctx context.Context, tx pgx.Tx) error {
-			_, _ = tx.Exec(ctx, `select 1`)
-			return leaveOpen(ctx, tx)
-		},
-		"an argument out of range": func(ctx context.Context, tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, `select $1::smallint`, 1<<20)
-			return err
-		},
-		"an argument out of range in a batch": sendOutOfRange,
-		"such a batch, reported in other words": func(ctx context.Context, tx pgx.Tx) error {
-			_ = sendOutOfRange(ctx, tx)
-			return errOwn
-		},
-		"such a batch, ignored": func(ctx context.Context, tx pgx.Tx) error {
-			_ = sendOutOfRange(ctx, tx)
-			return nil
-		},
-		"such a batch in a savepoint": func(ctx context.Context, tx pgx.Tx) error {
-			return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return sendOutOfRange(ctx, tx) })
-		},
-		"a row that COPY cannot encode": func(ctx context.Context, tx pgx.Tx) error {
-			_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, pgx.CopyFromRows([][]any{{"one"}}))
-			return err
-		},
-		"an ignored error": func(ctx context.Context, tx pgx.Tx) error {
-			_, _ = tx.Exec(ctx, `select date '2026-02-30'`)
-			_, err := tx.Exec(ctx, `select 1`)
-			return err
-		},
-	} {
-		err := w.pgxLedger(db, name, func(ctx context.Context, tx pgx.Tx, _ []event) error { return fail(ctx, tx) }).
-			Apply(t.Context(), span(0, 0))
-		require.Error(t, err, name)
-		assert.False(t, isTransient(err), "%s: %v", name, err)
-	}
+func (c countedConn) Write(data []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(data)
 }

@@ -4,82 +4,55 @@ package exactlyonce
 
 import (
 	"context"
-	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// fillPool handles the first events in calls that use all connections at the same time.
-func (p *process) fillPool() {
-	p.world.t.Helper()
-	var inCalls sync.WaitGroup
-	inCalls.Add(connections - 1)
-	p.before = func(context.Context, execute, []event) error {
-		inCalls.Done()
-		inCalls.Wait()
-		return nil
-	}
-	p.handleEach(0, connections-2)
-	p.before = nil
-}
-
-// handleEach handles the events from first to last in calls that run at the same time.
-func (p *process) handleEach(first, last int64) {
-	p.world.t.Helper()
-	var calls sync.WaitGroup
-	for event := first; event <= last; event++ {
-		calls.Go(func() { assert.NoError(p.world.t, p.handle(event, event)) })
-	}
-	calls.Wait()
-}
-
-// After a planned switchover, the primary's address still points to the old server for a while, which is now a standby.
-// It accepts connections, and they stay open after the address moves to the new server.
+// A planned switchover needs no restart. Connections to the former primary are discarded, because they would stay open
+// after the address has moved to the new one.
 func TestDatabase_PlannedSwitchover(t *testing.T) {
 	t.Parallel()
-	pgtest.Shared(t) // skips the test without Postgres
-	former, err := pgtest.New()
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, former.Close()) })
+	former := startServer(t)
 	next, err := former.NewStandby()
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, next.Close()) })
 	address := faultproxy.New(t, former.Addr())
 
-	var consumers []*process
-	for _, c := range clients() {
+	// A process of each driver has filled its pool with connections to the primary.
+	var processes []*process
+	for _, c := range clients {
 		w := newWorldOn(t, c, former)
 		a := w.startAt("a", pgtest.URL(address.Addr(), w.name))
-		a.fillPool()
-		consumers = append(consumers, a)
+		a.useWholeBudget()
+		processes = append(processes, a)
 	}
+
+	// The servers swap their roles.
 	require.NoError(t, former.Stop())
 	require.NoError(t, next.Promote())
 	require.NoError(t, former.StartAsStandbyOf(next))
-	const first = connections - 1
-	for _, a := range consumers {
-		var calls sync.WaitGroup
-		for event := int64(first); event < first+8; event++ {
-			calls.Go(func() {
-				err := a.handle(event, event)
-				assert.True(t, isTransient(err) && strings.Contains(err.Error(), "read-only"), err)
-			})
+
+	// The address still points to the former primary, which accepts connections but is read-only.
+	for _, a := range processes {
+		for _, err := range a.handleConcurrently(budgetUnits, budgetUnits+7) {
+			require.ErrorContains(t, err, "read-only")
+			requireClass(t, retry.Transient, err)
 		}
-		calls.Wait()
 	}
+
+	// The address moves, and breaks no connection.
 	address.SetTarget(next.Addr())
-	for _, a := range consumers {
-		a.handleEach(first, first+8)
+	for _, a := range processes {
+		requireNoErrors(t, a.handleConcurrently(budgetUnits, budgetUnits+8))
+
 		a.world.db = pgtest.Open(t, next.URL(a.world.name))
-		a.world.requireEffects(first + 9)
+		a.world.requireEffects(budgetUnits + 9)
 	}
 }
 
@@ -87,117 +60,99 @@ func TestDatabase_PlannedSwitchover(t *testing.T) {
 // service must refuse to start. With it, the service works, even after a restart.
 func TestDatabase_PgBouncer(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
+		const advice = "add default_query_exec_mode=exec"
 		w := newWorld(t, c)
 		w.exec(Schema)
-		defaults := pgtest.URL(pgtest.PgBouncer(t, w.server), w.name)
-		url := defaults
-		if err := w.tryOpen(url); err != nil { // PgBouncer 1.24 and later keep prepared statements.
-			require.ErrorContains(t, err, "add default_query_exec_mode=exec")
+		withDefaults := pgtest.URL(pgtest.PgBouncer(t, w.server), w.name)
+
+		// PgBouncer 1.24 and later keep prepared statements, and need no setting.
+		url := withDefaults
+		if err := w.tryOpen(withDefaults); err != nil {
+			require.ErrorContains(t, err, advice)
 			url += "&default_query_exec_mode=exec"
-			swapConnections(t, url) // One of them still has the prepared statements.
-			require.ErrorContains(t, w.tryOpen(defaults), "add default_query_exec_mode=exec")
+
+			// A second start must fail too, although a server connection still has the first one's prepared statements.
+			swapConnections(t, url)
+			require.ErrorContains(t, w.tryOpen(withDefaults), advice)
 		}
-		for n, name := range []string{"a", "b", "c"} {
-			a := w.startAt(name, url)
-			a.handleEach(0, int64(100*n+99))
+
+		// Three processes in turn start at the first event, and each adds 100.
+		for i, name := range []string{"a", "b", "c"} {
+			requireNoErrors(t, w.startAt(name, url).handleConcurrently(0, int64(100*i+99)))
 		}
 		w.requireEffects(300)
 	})
+}
+
+// After a migration has changed a table whose columns the function reads, Postgres refuses the prepared statement once
+// on each connection. No call fails because of that.
+func TestApply_MigrationAddsColumn(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		a := w.start("a")
+
+		// The connections have prepared a statement that returns all columns.
+		a.use("0", func(ctx context.Context, exec execute, events []event) error {
+			if err := exec(ctx, `table effects limit 1`); err != nil {
+				return err
+			}
+			return a.apply(ctx, exec, events)
+		})
+		a.useWholeBudget()
+
+		w.exec(`alter table effects add note text`)
+
+		requireNoErrors(t, a.handleConcurrently(budgetUnits, budgetUnits+41))
+		w.requireEffects(budgetUnits + 42)
+	})
+}
+
+// After a migration has changed the type of a column, each connection has cached the old type, and CopyFrom keeps
+// encoding rows for it. That is not the fault of the events.
+func TestApply_MigrationChangesTypeOfCopiedColumn(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+	ledger := w.pgxLedger(w.openPgx(w.url()), "effects", func(ctx context.Context, tx pgx.Tx, events []event) error {
+		rows := pgx.CopyFromRows([][]any{{events[0].Value}})
+		_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, rows)
+		return err
+	})
+
+	// The column is narrowed, and widened again.
+	for i, columnType := range []string{"bigint", "int", "bigint"} {
+		w.exec(`alter table effects alter event type ` + columnType)
+		require.NoError(t, ledger.Apply(t.Context(), span(int64(i), int64(i))), columnType)
+	}
+
+	w.requireEffects(3)
+}
+
+// budgetUnits is how many calls of a process can have a transaction at the same time.
+const budgetUnits = connections - 1
+
+// useWholeBudget handles the first budgetUnits events, each on its own connection.
+func (p *process) useWholeBudget() {
+	p.world.t.Helper()
+	awaitOtherCalls := p.world.newBarrier(budgetUnits)
+	p.beforeCommit = func(context.Context, execute) error {
+		awaitOtherCalls()
+		return nil
+	}
+
+	requireNoErrors(p.world.t, p.handleConcurrently(0, budgetUnits-1))
+	p.beforeCommit = nil
 }
 
 // swapConnections changes which of two connections PgBouncer uses next: the one that was released last.
 func swapConnections(t *testing.T, url string) {
 	t.Helper()
 	db := pgtest.Open(t, url)
+
 	first, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	second, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
+
 	require.NoError(t, first.Rollback())
 	require.NoError(t, second.Rollback())
-}
-
-// tryOpen opens a database with a new pool.
-func (w *world) tryOpen(url string) error {
-	if w.client.name == "pgx" {
-		_, err := Pgx(w.t.Context(), w.pgxPool(url))
-		return err
-	}
-	_, err := SQL(w.t.Context(), pgtest.Open(w.t, url))
-	return err
-}
-
-// A migration changes a table whose columns the function reads. Postgres then refuses the prepared statement once on
-// each connection.
-func TestApply_MigrationAddsColumn(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		w := newWorld(t, c)
-		a := w.start("a")
-		a.use("0", func(ctx context.Context, do execute, events []event) error {
-			if err := do(ctx, `table effects limit 1`); err != nil {
-				return err
-			}
-			return a.apply(ctx, do, events)
-		})
-		a.fillPool()
-		w.exec(`alter table effects add note text`)
-		a.handleEach(connections-1, connections+40)
-		w.requireEffects(connections + 41)
-	})
-}
-
-// A migration changes the type of a column. Each connection has cached the old type, and CopyFrom keeps encoding rows
-// for it. That is not the fault of the events.
-func TestApply_MigrationChangesTypeOfCopiedColumn(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, clients()[0])
-	l := w.pgxLedger(w.pgx(w.url()), "effects", func(ctx context.Context, tx pgx.Tx, events []event) error {
-		rows := pgx.CopyFromRows([][]any{{events[0].Value}})
-		_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, rows)
-		return err
-	})
-
-	for n, columnType := range []string{"bigint", "int", "bigint"} {
-		w.exec(`alter table effects alter event type ` + columnType)
-		require.NoError(t, l.Apply(t.Context(), span(int64(n), int64(n))), columnType)
-	}
-	w.requireEffects(3)
-}
-
-// A process is paused in a transaction that locks a row which all events change, such as a total. The other process
-// uses all of its connections to wait for that row. It must still be able to end the transaction when it takes over.
-func TestTakeOver_TerminatesBlockerDespiteFullPool(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		w := newWorld(t, c)
-		w.exec(`create table totals as select 0 as events`)
-		count := func(p *process) applyEvents {
-			return func(ctx context.Context, do execute, events []event) error {
-				if err := do(ctx, `update totals set events = events + $1`, len(events)); err != nil {
-					return err
-				}
-				return p.apply(ctx, do, events)
-			}
-		}
-		a, b := w.start("a"), w.start("b")
-		other := &process{world: w, db: b.db} // another partition of b
-		a.use("0", count(a))
-		b.use("0", count(b))
-		other.use("1", count(other))
-		resume := a.hold()
-		var waiting sync.WaitGroup
-		for event := int64(1); event < connections; event++ {
-			waiting.Go(func() { assert.NoError(t, other.handle(event, event)) })
-		}
-		require.Eventually(t, func() bool {
-			return w.number(`select count(*) from pg_stat_activity
-				where datname = current_database() and wait_event_type = 'Lock'`) == connections-1
-		}, time.Minute, 10*time.Millisecond)
-		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
-		defer cancel()
-		assert.NoError(t, b.applyAll(ctx, 0, 0))
-		require.NoError(t, resume())
-		waiting.Wait()
-		w.requireEffects(connections)
-		require.Equal(t, connections, w.number(`select events from totals`))
-	})
 }

@@ -17,14 +17,11 @@ import (
 // database/sql disposes of a canceled transaction's connection. A call must neither probe nor discard it.
 func TestSQL_LeavesCanceledConnectionToPool(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, clients()[1])
-	config, err := pgx.ParseConfig(w.url())
-	require.NoError(t, err)
+	w := newWorld(t, sqlClient)
+	connector := &countingConnector{Connector: w.newConnector()}
+	pool := w.openConnector(connector)
 
-	connector := &countingConnector{Connector: stdlib.GetConnector(*config)}
-	pool := sql.OpenDB(connector)
-	defer func() { _ = pool.Close() }()
-
+	// A transaction has begun.
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
@@ -33,40 +30,61 @@ func TestSQL_LeavesCanceledConnectionToPool(t *testing.T) {
 	_, err = conn.begin(ctx, statement{sql: `insert into effects (event) values (0)`})
 	require.NoError(t, err)
 
+	// Its context is canceled, so its COMMIT fails, and the call considers the connection stale.
 	cancel()
 	require.Error(t, conn.commit(ctx))
 	conn.release(true)
 
-	require.EqualValues(t, 1, connector.statements.Load(), "only the guard")
+	// The connection is back in the pool, and the guard was its only statement.
+	require.EqualValues(t, 1, connector.statements.Load())
 	require.Zero(t, connector.closes.Load())
 	require.Zero(t, pool.Stats().InUse)
 	w.requireEffects(0)
 }
 
-// database/sql tries three connections for each of our tries, and all may have been closed by reads that timed out.
+// database/sql tries three connections for each of our tries, and all may have been closed by reads that timed out. So
+// a read gets an extra try for each connection of the pool.
 func TestSQL_RetriesReadAfterStaleConnections(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, clients()[1])
-	config, err := pgx.ParseConfig(w.url())
-	require.NoError(t, err)
+	const staleConnections = 3 * maxTries
+	w := newWorld(t, sqlClient)
+	connector := &countingConnector{Connector: w.newConnector()}
+	pool := w.openConnector(connector)
+	a := w.startOnPool(pool)
+	a.claim("")
 
-	connector := &countingConnector{Connector: stdlib.GetConnector(*config)}
-	pool := sql.OpenDB(connector)
-	defer func() { _ = pool.Close() }()
-
-	db, err := SQL(t.Context(), pool)
-	require.NoError(t, err)
-	a := &process{world: w, db: databaseOf[*sql.Tx]{db, useSQL}}
-	a.resume("", true)
-
-	for range 3 * maxTries {
+	// Other reads hold many connections.
+	for range staleConnections {
 		busy, err := pool.Conn(t.Context())
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = busy.Close() })
 	}
 
-	connector.stale.Store(3 * maxTries)
+	// As many queries find their connection closed, which uses up the regular tries.
+	connector.stale.Store(staleConnections)
 	require.NoError(t, a.ledger.Verify(t.Context()))
+}
+
+// newConnector returns pgx's connector for database/sql, for a test to wrap.
+func (w *world) newConnector() sqldriver.Connector {
+	w.t.Helper()
+	config, err := pgx.ParseConfig(w.url())
+	require.NoError(w.t, err)
+	return stdlib.GetConnector(*config)
+}
+
+// openConnector returns a pool without a limit, which is closed when the test ends.
+func (w *world) openConnector(connector sqldriver.Connector) *sql.DB {
+	pool := sql.OpenDB(connector)
+	w.t.Cleanup(func() { _ = pool.Close() })
+	return pool
+}
+
+func (w *world) startOnPool(pool *sql.DB) *process {
+	w.t.Helper()
+	db, err := SQL(w.t.Context(), pool)
+	require.NoError(w.t, err)
+	return w.startWith("a", databaseOf[*sql.Tx]{db, useSQL})
 }
 
 // countingConnector counts what is done with its connections.

@@ -4,160 +4,512 @@ package exactlyonce
 
 import (
 	"context"
+	"errors"
 	"net"
 	"regexp"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
-// patiently returns a context that outlasts terminateAfter by far. It only ends a test that would hang.
-func patiently(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
+// The next owner waits for a transaction that is in progress, whatever the default isolation level is. Otherwise it
+// would repeat the event, or fail because of a row that it cannot see.
+func TestTakeOver_WaitsForOpenTransactions(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c, "default_transaction_isolation = 'repeatable read'")
+		w.exec(`create unique index on effects (stream, event)`)
+		former := w.start("former")
+		next := w.start("next")
+
+		// The next owner receives event 0 while the former one is still applying it.
+		resume := former.pauseBeforeCommit(0)
+		handled := w.inBackground(func() error { return next.handle(0, 1) })
+		w.awaitBlocked(1)
+
+		// That transaction commits, so the next owner applies only event 1.
+		require.NoError(t, resume())
+		require.NoError(t, handled())
+		w.requireEffects(2)
+		require.EqualValues(t, 1, next.duplicates.Load())
+	})
 }
 
 // A process that is paused in a transaction keeps the next owner waiting for 5 s, but not forever.
 func TestTakeOver_TerminatesPausedTransaction(t *testing.T) {
+	urls := map[string]func(w *world) string{
+		"directly": (*world).url,
+		"through PgBouncer": func(w *world) string {
+			return pgtest.URL(pgtest.PgBouncer(w.t, w.server), w.name) + "&default_query_exec_mode=exec"
+		},
+		"with a short statement timeout": func(w *world) string { return w.url() + "&statement_timeout=950" },
+	}
+
 	forEachClient(t, func(t *testing.T, c client) {
-		for name, urlOf := range map[string]func(w *world) string{
-			"directly": (*world).url,
-			"through PgBouncer": func(w *world) string {
-				return pgtest.URL(pgtest.PgBouncer(w.t, w.server), w.name) + "&default_query_exec_mode=exec"
-			},
-			"with a short statement timeout": func(w *world) string { return w.url() + "&statement_timeout=950" },
-		} {
+		for name, urlOf := range urls {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				w := newWorld(t, c)
 				w.exec(Schema)
 				url := urlOf(w)
-				a, b := w.startAt("a", url), w.startAt("b", url)
-				resume := a.hold()
+				former := w.startAt("former", url)
+				next := w.startAt("next", url)
 
+				// The former owner is paused, so the next one applies its event, but not before the 5 s have passed.
+				resume := former.pauseBeforeCommit(0)
 				began := time.Now()
-				require.NoError(t, b.applyAll(patiently(t), 0, 0))
+				require.NoError(t, next.handleContext(timeoutContext(t), 0, 0))
 				require.GreaterOrEqual(t, time.Since(began), terminateAfter)
 
+				// The former owner has lost its transaction, and its retry finds the event applied.
 				require.NoError(t, resume())
 				w.requireEffects(1)
-				require.Equal(t, 1, w.number(`select count(*) from effects where process = 'b'`))
+				require.Equal(t, 1, w.queryInt(`select count(*) from effects where process = 'next'`))
 			})
 		}
 	})
 }
 
-// During COPY, Postgres shows the backend of a paused process as active, not as idle.
+// During COPY, Postgres shows the backend of a paused process as active, not as idle. It is terminated all the same.
 func TestTakeOver_TerminatesPausedCopy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, clients()[0])
-	paused, resume := make(chan struct{}), make(chan struct{})
-	pause := sync.OnceFunc(func() {
-		close(paused)
-		<-resume
-	})
-	a := w.pgxLedger(w.pgx(w.url()), "effects", func(ctx context.Context, tx pgx.Tx, events []event) error {
-		_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"},
-			pgx.CopyFromSlice(len(events), func(i int) ([]any, error) {
-				pause()
-				return []any{events[i].Value}, nil
-			}))
+	w := newWorld(t, pgxClient)
+
+	// The former owner is paused while it produces a row of its COPY.
+	inCopy := w.newBreakpoint()
+	former := w.pgxLedger(w.openPgx(w.url()), "effects", func(ctx context.Context, tx pgx.Tx, events []event) error {
+		rows := pgx.CopyFromSlice(len(events), func(i int) ([]any, error) {
+			inCopy.pause()
+			return []any{events[i].Value}, nil
+		})
+
+		_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, rows)
 		return err
 	})
+	resume := inCopy.runUntilPaused(func() error { return former.Apply(t.Context(), span(0, 0)) })
 
-	var call sync.WaitGroup
-	call.Go(func() { assert.NoError(t, a.Apply(t.Context(), span(0, 0))) })
-	<-paused
-	err := w.start("b").applyAll(patiently(t), 0, 0)
-	close(resume)
-	call.Wait()
-
-	require.NoError(t, err)
+	// The next owner applies the event, and the former one does not repeat it.
+	require.NoError(t, w.start("next").handleContext(timeoutContext(t), 0, 0))
+	require.NoError(t, resume())
 	w.requireEffects(1)
 }
 
-// pauser pauses a process once, before it sends a statement that matches.
-type pauser struct {
-	before         atomic.Pointer[regexp.Regexp]
-	paused, resume chan struct{}
+// A process that is paused in its own takeover has locked no row of the events yet, but blocks the next owner.
+func TestTakeOver_TerminatesPausedTakeover(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		require.NoError(t, w.start("first").handle(0, 1))
+
+		// The former owner has registered its epoch, and is paused before it replaces the record's rows.
+		former, point := w.startPausingBefore(replaceRowsStatement)
+		resume := point.runUntilPaused(func() error { return former.handle(0, 1) })
+
+		require.NoError(t, w.start("next").handleContext(timeoutContext(t), 0, 1))
+		require.NoError(t, resume())
+	})
 }
 
-// newPauser returns a pauser for the next pool that w opens.
-func (w *world) newPauser() *pauser {
-	p := &pauser{paused: make(chan struct{}), resume: make(chan struct{})}
-	w.configure = func(config *pgx.ConnConfig) {
-		config.Tracer = p
-		w.configure = nil
-	}
-	return p
+// The first takeover of a partition creates its record. Until it commits, the next owner cannot see what blocks it.
+func TestTakeOver_TerminatesPausedTakeoverOfNewPartition(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+
+		// The former owner's first COMMIT is that of its takeover.
+		former, point := w.startPausingBefore(commitStatement)
+		resume := point.runUntilPaused(func() error { return former.handle(0, 1) })
+
+		require.NoError(t, w.start("next").handleContext(timeoutContext(t), 0, 1))
+		require.NoError(t, resume())
+	})
 }
 
-func (p *pauser) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	if before := p.before.Load(); before != nil && before.MatchString(data.SQL) && p.before.CompareAndSwap(before, nil) {
-		close(p.paused)
-		<-p.resume
+// The first takeover of a job's part creates its record too, and must not block the next owner forever either.
+func TestTakeOver_TerminatesPausedTakeoverOfNewPart(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newJobWorld(t, c)
+
+		// The former owner's first COMMIT is that of its takeover.
+		former, point := w.startPausingBefore(commitStatement)
+		part := former.db.partLedger("rows", w.part(), insertTen)
+		resume := point.runUntilPaused(func() error { return takeStep(t.Context(), part) })
+
+		require.NoError(t, takeStep(timeoutContext(t), w.openPart(insertTen)))
+		require.NoError(t, resume())
+	})
+}
+
+// A connection breaks between two statements, and Postgres does not notice. The retry needs the locks of the lost
+// transaction, as with any update or unique key, so it must begin with a takeover.
+func TestTakeOver_TerminatesOwnLostTransaction(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		insert, calls := w.insertLosingFirstConnection()
+		ledger := w.open().eventLedger("effects", w.partition("0"),
+			func(ctx context.Context, exec execute, _ []event) error { return insert(ctx, exec) })
+
+		require.NoError(t, ledger.Apply(timeoutContext(t), span(0, 1)))
+		require.Equal(t, 2, *calls)
+		w.requireEffects(2)
+	})
+}
+
+// The retry of a job's step needs the locks of its lost transaction too.
+func TestTakeOver_TerminatesOwnLostStep(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		insert, calls := w.insertLosingFirstConnection()
+		part := w.openPart(onlyStep(insert))
+
+		require.NoError(t, takeStep(timeoutContext(t), part))
+		require.Equal(t, 2, *calls)
+		w.requireEffects(2)
+	})
+}
+
+// Only the transactions on the record are terminated: neither a migration, even if that is what blocks the takeover,
+// nor a backup, nor transactions on other records.
+func TestTakeOver_TerminatesNothingElse(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		w.exec(`create schema tenant; create table tenant.effects (like effects including all)`)
+		inOtherSchema := w.startAt("other", w.url()+"&search_path=tenant")
+		inOtherDatabase := newWorld(t, c).start("other")
+		onOtherPartition := w.start("other").alsoOwn("1")
+		former := w.start("former")
+		next := w.start("next")
+
+		// Three bystanders, a backup and the former owner each have an open transaction.
+		bystanders := map[*process]func() error{}
+		for _, bystander := range []*process{inOtherSchema, inOtherDatabase, onOtherPartition} {
+			bystanders[bystander] = bystander.pauseBeforeCommit(0)
+		}
+		backup := w.inTransaction(`table effects`)
+		former.pauseBeforeCommit(0)
+
+		// A migration waits for the former owner, and the takeover waits for the migration.
+		migrated := w.execInBackground(t.Context(), `create index on tenure_events (epoch)`)
+		w.awaitBlocked(1)
+		ctx := timeoutContext(t)
+		tookOver := w.inBackground(func() error { return next.takeOver(ctx) })
+
+		// Three of the paused calls are in this database.
+		w.await("one of three calls is terminated", func() bool {
+			return w.countBackends(`state = 'idle in transaction' and query like 'insert into effects%'`) == 2
+		})
+
+		// It was the former owner's: all other transactions commit, without a retry.
+		for bystander, resume := range bystanders {
+			require.NoError(t, resume())
+			require.EqualValues(t, 1, bystander.calls.Load())
+		}
+		require.NoError(t, backup.Commit())
+		require.NoError(t, migrated())
+		require.NoError(t, tookOver())
+	})
+}
+
+// A takeover needs no unit of the pool's budget, because all calls may be waiting for the transaction that it has to
+// terminate.
+func TestTakeOver_TerminatesBlockerDespiteFullPool(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		former := w.start("former")
+		next := w.start("next")
+		otherPartition := next.alsoOwn("1")
+
+		// All events update the same row.
+		w.exec(`create table totals as select 0 as events`)
+		for p, partition := range map[*process]string{former: "0", next: "0", otherPartition: "1"} {
+			p.use(partition, func(ctx context.Context, exec execute, events []event) error {
+				if err := exec(ctx, `update totals set events = events + $1`, len(events)); err != nil {
+					return err
+				}
+				return p.apply(ctx, exec, events)
+			})
+		}
+
+		// The former owner is paused with that row locked. The next one uses its whole budget to wait for the row.
+		resume := former.pauseBeforeCommit(0)
+		othersHandled := w.inBackground(func() error {
+			return errors.Join(otherPartition.handleConcurrently(1, connections-1)...)
+		})
+		w.await("the budget is used up", func() bool { return w.countBackends(`wait_event_type = 'Lock'`) == connections-1 })
+
+		// Its takeover still gets a connection, and unblocks all of them.
+		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+		defer cancel()
+		require.NoError(t, next.handleContext(ctx, 0, 0))
+		require.NoError(t, resume())
+		require.NoError(t, othersHandled())
+
+		w.requireEffects(connections)
+		require.Equal(t, connections, w.queryInt(`select events from totals`))
+	})
+}
+
+// Reads of the record time out. Otherwise they could occupy the whole pool while they wait for a transaction that only
+// a takeover can terminate.
+func TestTakeOver_IsNotStarvedByBlockedReads(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		former := w.start("former")
+		next := w.start("next")
+
+		// The next owner has as many idle partitions as connections.
+		var idle []*process
+		for i := range connections {
+			partition := next.alsoOwn(strconv.Itoa(i + 1))
+			require.NoError(t, partition.handle(0, 0))
+			idle = append(idle, partition)
+		}
+
+		// The former owner is paused, and a VACUUM FULL queues behind it.
+		former.pauseBeforeCommit(0)
+		ctx := timeoutContext(t)
+		vacuumed := w.queueVacuum("tenure_events")
+
+		// The idle partitions verify their records, and queue behind that. They may time out, which a consumer only logs.
+		for _, partition := range idle {
+			w.inBackground(func() error { return partition.ledger.Verify(ctx) })
+		}
+		w.awaitBlocked(1 + connections)
+
+		require.NoError(t, next.takeOver(ctx))
+		require.NoError(t, vacuumed())
+	})
+}
+
+// A takeover terminates its blocker even if it cannot find out whether the partition has a record.
+func TestTakeOver_StartsIfFindingRecordIsBlocked(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		former, point := w.startPausingBefore(replaceRowsStatement)
+		former.generation = "first"
+		next := w.start("next")
+
+		// The former owner is paused in its takeover, and a VACUUM FULL of the list of records queues behind it.
+		resume := point.runUntilPaused(func() error { return former.handle(0, 0) })
+		vacuumed := w.queueVacuum("tenure_stream")
+
+		require.NoError(t, next.takeOver(timeoutContext(t)))
+		require.NoError(t, vacuumed())
+		require.NoError(t, resume())
+	})
+}
+
+// A call holds the ledger's lock while it adds a row to the record. If it waited there without limit, it would keep out
+// the takeover that could unblock it.
+func TestTakeOver_StartsIfAddingRowIsBlocked(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		breakNextConnection := w.useHalfOpenConnections()
+		a := w.start("a")
+		ctx := timeoutContext(t)
+
+		// The first call is in its transaction, and a VACUUM FULL queues behind it.
+		resumeAndLoseConnection := a.pauseBefore(ctx, 0, func(ctx context.Context, exec execute) error {
+			breakNextConnection()
+			return exec(ctx, `select 1`)
+		})
+		vacuumed := w.queueVacuum("tenure_events")
+
+		// The second call needs another row, and queues behind that.
+		secondHandled := w.inBackground(func() error { return a.handleContext(ctx, 1, 1) })
+		w.awaitBlocked(2)
+
+		// The first call loses its connection, so only a takeover can end its transaction.
+		require.NoError(t, resumeAndLoseConnection())
+		require.NoError(t, secondHandled())
+		require.NoError(t, vacuumed())
+		w.requireEffects(2)
+	})
+}
+
+// Another program's transaction is reported, but not terminated, even if it blocks the takeover for longer than 5 s.
+func TestTakeOver_WaitsForOtherPrograms(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+	require.NoError(t, w.start("former").handle(0, 0))
+
+	// An operator has locked the record, so the takeover gives up.
+	operator := w.inTransaction(`select from tenure_events for update`)
+	next := w.pgxLedger(w.openPgx(w.url()), "effects", insertBatch)
+	require.ErrorContains(t, next.beginEpoch(t.Context()), "another transaction locks the record")
+
+	// The operator's transaction is intact. After it, the next call takes over.
+	require.NoError(t, operator.Commit())
+	require.NoError(t, next.Apply(t.Context(), span(0, 1)))
+	w.requireEffects(2)
+}
+
+// A process that loses the partition while its takeover is blocked must leave the blocker alone: it may be the owner.
+func TestTakeOver_FormerOwnerTerminatesNothing(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		owner := w.start("owner")
+		former := w.start("former")
+
+		// The former owner's takeover waits for a call of the current one.
+		resume := owner.pauseBeforeCommit(0)
+		formerOwnership := newOwnership(t)
+		handled := w.inBackground(func() error { return former.handleContext(formerOwnership, 0, 0) })
+		w.awaitBlockedTakeover()
+
+		// Its lease expires, and it gives up.
+		formerOwnership.expire()
+		require.ErrorIs(t, handled(), context.Canceled)
+
+		// The owner's call commits, without a retry.
+		require.NoError(t, resume())
+		require.EqualValues(t, 1, owner.calls.Load())
+	})
+}
+
+// A termination names a transaction, not only its backend. If it arrives late, the backend may be running a later
+// transaction of the next owner.
+func TestTakeOver_LateTerminationSparesNextOwner(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, sqlClient) // database/sql reuses the connection that was returned last.
+	former, point := w.startPausingBefore("pg_terminate_backend")
+	next := w.start("next")
+
+	// The former owner is about to terminate a call of the next one. It is paused after its last check of its lease,
+	// which then expires.
+	resumeFirstCall := next.pauseBeforeCommit(0)
+	formerOwnership := newOwnership(t)
+	sendTermination := point.runUntilPaused(func() error { return former.handleContext(formerOwnership, 0, 0) })
+	formerOwnership.expire()
+
+	// That call commits, and the next one begins on the same backend.
+	require.NoError(t, resumeFirstCall())
+	resumeSecondCall := next.pauseBeforeCommit(1)
+
+	// The former owner resumes. The second call must commit without a retry.
+	require.ErrorIs(t, sendTermination(), context.Canceled)
+	require.NoError(t, resumeSecondCall())
+	require.EqualValues(t, 2, next.calls.Load())
+}
+
+// A process cannot terminate the transaction of another Postgres user without pg_signal_backend, and reports that.
+func TestTakeOver_OtherUserNeedsSignalRole(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+	w.exec(Schema)
+
+	formerRole := "former_" + w.name
+	nextRole := "next_" + w.name
+	for _, role := range []string{formerRole, nextRole} {
+		w.exec(`create role ` + role + ` login; grant all on all tables in schema public to ` + role + `;
+			grant usage on sequence effects_id_seq to ` + role)
 	}
+	former := w.startAt("former", w.urlAs(formerRole))
+	next := w.pgxLedger(w.openPgx(w.urlAs(nextRole)), "effects", insertBatch)
+
+	// The former owner is paused. The takeover fails with a transient error that names the remedy.
+	resume := former.pauseBeforeCommit(0)
+	err := next.beginEpoch(t.Context())
+	require.ErrorContains(t, err, "a transaction of the previous owner has not ended")
+	require.ErrorContains(t, err, "grant pg_signal_backend")
+	require.Equal(t, byDatabase, causeOf(err))
+
+	// The operator follows that advice.
+	w.exec(`grant pg_signal_backend to ` + nextRole)
+	require.NoError(t, next.Apply(timeoutContext(t), span(0, 0)))
+	require.NoError(t, resume())
+	w.requireEffects(1)
+}
+
+// queueVacuum starts a VACUUM FULL, and returns once it waits for an open transaction. All later statements on the
+// table then wait for the VACUUM.
+func (w *world) queueVacuum(table string) (wait func() error) {
+	w.t.Helper()
+	wait = w.execInBackground(timeoutContext(w.t), `vacuum full `+table)
+	w.awaitBlocked(1)
+	return wait
+}
+
+// Patterns for startPausingBefore.
+const (
+	replaceRowsStatement = "^with old as" // the last one of a partition's takeover, before its COMMIT
+	commitStatement      = "^commit$"
+)
+
+// startPausingBefore starts a former owner with a breakpoint before the first statement that matches a pattern.
+func (w *world) startPausingBefore(pattern string) (*process, *breakpoint) {
+	w.t.Helper()
+	tracer := &pausingTracer{point: w.newBreakpoint()}
+
+	w.configure = func(config *pgx.ConnConfig) { config.Tracer = tracer }
+	p := w.start("former")
+	w.configure = nil
+
+	// The statements that have opened the database do not count.
+	tracer.pattern.Store(regexp.MustCompile(pattern))
+
+	return p, tracer.point
+}
+
+type pausingTracer struct {
+	point   *breakpoint
+	pattern atomic.Pointer[regexp.Regexp]
+}
+
+func (p *pausingTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+	if pattern := p.pattern.Load(); pattern != nil && pattern.MatchString(q.SQL) {
+		p.point.pause()
+	}
+
 	return ctx
 }
 
-func (*pauser) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+func (*pausingTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
-// A process that is paused in its own takeover locks none of the rows that the next owner can see.
-func TestTakeOver_TerminatesPausedTakeover(t *testing.T) {
-	events := func(w *world) func(context.Context) error {
-		p := w.start("a")
-		return func(ctx context.Context) error { return p.applyAll(ctx, 0, 1) }
-	}
-	part := func(w *world) func(context.Context) error {
-		l := w.openPart(insertTen)
-		return func(ctx context.Context) error {
-			_, _, err := l.Step(ctx)
+// insertLosingFirstConnection returns work that inserts the effects 0 and 1, which get a primary key. In its first
+// call, the connection becomes half-open between the two. It needs a pool that is opened after this call.
+func (w *world) insertLosingFirstConnection() (insert work, calls *int) {
+	w.t.Helper()
+	w.exec(`alter table effects add primary key (event)`)
+	breakNextConnection := w.useHalfOpenConnections()
+	calls = new(int)
+
+	return func(ctx context.Context, exec execute) error {
+		if err := exec(ctx, `insert into effects (event) values (0)`); err != nil {
 			return err
 		}
+
+		*calls++
+		if *calls == 1 {
+			breakNextConnection()
+		}
+
+		return exec(ctx, `insert into effects (event) values (1)`)
+	}, calls
+}
+
+// useHalfOpenConnections affects the pools that are opened from now on. After a call of breakNextConnection, the next
+// of their connections that sends something becomes half-open.
+func (w *world) useHalfOpenConnections() (breakNextConnection func()) {
+	var breakNext atomic.Bool
+
+	w.configure = func(config *pgx.ConnConfig) {
+		config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+
+			w.t.Cleanup(func() { _ = conn.Close() })
+			return &halfOpen{Conn: conn, breakNext: &breakNext}, nil
+		}
 	}
 
-	forEachClient(t, func(t *testing.T, c client) {
-		for name, test := range map[string]struct {
-			open      func(*world) func(context.Context) error
-			hasRecord bool
-			before    string
-		}{
-			"a partition with a record": {events, true, "^with old as"},
-			"a new partition":           {events, false, "^commit$"},
-			"a new part of a job":       {part, false, "^commit$"},
-		} {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				w := newJob(t, c)
-				if test.hasRecord {
-					require.NoError(t, test.open(w)(t.Context()))
-				}
-				p := w.newPauser()
-				former := test.open(w)
-				p.before.Store(regexp.MustCompile(test.before))
-
-				var call sync.WaitGroup
-				defer call.Wait()
-				defer close(p.resume)
-				call.Go(func() { assert.NoError(t, former(t.Context())) })
-				<-p.paused
-
-				require.NoError(t, test.open(w)(patiently(t)))
-			})
-		}
-	})
+	return func() { breakNext.Store(true) }
 }
 
 // halfOpen is a connection that can break for the client only, as when a NAT or a load balancer has forgotten it.
@@ -183,296 +535,4 @@ func (c *halfOpen) Close() error {
 		return nil // Postgres does not learn of it.
 	}
 	return c.Conn.Close()
-}
-
-// useHalfOpen gives the pools that w opens such connections.
-func (w *world) useHalfOpen() (breakNext *atomic.Bool) {
-	breakNext = new(atomic.Bool)
-	w.configure = func(config *pgx.ConnConfig) {
-		config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, network, address)
-			if err != nil {
-				return nil, err
-			}
-			w.t.Cleanup(func() { _ = conn.Close() })
-			return &halfOpen{Conn: conn, breakNext: breakNext}, nil
-		}
-	}
-	return breakNext
-}
-
-// A connection breaks between two statements, and Postgres does not notice. The retry needs the locks of the lost
-// transaction, as with any update or unique key.
-func TestTakeOver_TerminatesOwnLostTransaction(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		for name, test := range map[string]func(w *world, insert func(context.Context, execute) error) error{
-			"events": func(w *world, insert func(context.Context, execute) error) error {
-				apply := func(ctx context.Context, do execute, _ []event) error { return insert(ctx, do) }
-				return w.open().eventLedger("effects", w.partition("0"), apply).
-					Apply(patiently(w.t), span(0, 1))
-			},
-			"a step": func(w *world, insert func(context.Context, execute) error) error {
-				_, _, err := w.openPart(func(ctx context.Context, do execute, _ job.Part, _ *int) (bool, error) {
-					return true, insert(ctx, do)
-				}).Step(patiently(w.t))
-				return err
-			},
-		} {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				w := newWorld(t, c)
-				w.exec(`alter table effects add primary key (event)`)
-				breakNext := w.useHalfOpen()
-
-				calls := 0
-				require.NoError(t, test(w, func(ctx context.Context, do execute) error {
-					if err := do(ctx, `insert into effects (event) values (0)`); err != nil {
-						return err
-					}
-					calls++
-					breakNext.Store(calls == 1)
-					return do(ctx, `insert into effects (event) values (1)`)
-				}))
-				require.Equal(t, 2, calls)
-				w.requireEffects(2)
-			})
-		}
-	})
-}
-
-// A migration waits for the paused transaction, and the takeover waits for the migration. Only the paused transaction
-// is terminated: neither the migration, nor a backup, nor transactions on other records.
-func TestTakeOver_TerminatesNothingElse(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		w := newWorld(t, c)
-		w.exec(`create schema tenant; create table tenant.effects (like effects including all)`)
-		inOtherSchema := w.startAt("other", w.url()+"&search_path=tenant")
-		inOtherDatabase := newWorld(t, c).start("other")
-		a, b, otherPartition := w.start("a"), w.start("b"), w.start("other")
-		otherPartition.use("1", otherPartition.apply)
-		others := map[*process]func() error{}
-		for _, p := range []*process{inOtherSchema, inOtherDatabase, otherPartition} {
-			others[p] = p.hold()
-		}
-		backup := w.inTransaction(`table effects`)
-		a.hold()
-
-		var background sync.WaitGroup
-		background.Go(func() {
-			_, err := w.db.ExecContext(t.Context(), `create index on tenure_events (epoch)`)
-			assert.NoError(t, err)
-		})
-		w.awaitLock()
-		background.Go(func() { assert.NoError(t, b.ledger.Resume(patiently(t), "", true)) })
-		assert.Eventually(t, func() bool {
-			return w.number(`select count(*) from pg_stat_activity
-				where datname = current_database() and state = 'idle in transaction' and query like 'insert into effects%'`) == 2
-		}, time.Minute, 10*time.Millisecond, "of three, only a's transaction is terminated")
-
-		for p, finish := range others {
-			require.NoError(t, finish())
-			require.Equal(t, int64(1), p.calls.Load())
-		}
-		require.NoError(t, backup.Commit())
-		background.Wait()
-	})
-}
-
-// queueVacuum starts a VACUUM FULL, which waits for a dead transaction. All later statements on the table wait for it.
-func (w *world) queueVacuum(background *sync.WaitGroup, table string) {
-	w.t.Helper()
-	ctx := patiently(w.t)
-	background.Go(func() {
-		_, err := w.db.ExecContext(ctx, `vacuum full `+table)
-		assert.NoError(w.t, err)
-	})
-	w.awaitLock()
-}
-
-// The next owner's idle partitions verify their records with all of its connections.
-func TestTakeOver_IsNotStarvedByBlockedReads(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		w := newWorld(t, c)
-		a, b := w.start("a"), w.start("b")
-		var idle []*process
-		for i := range connections {
-			p := &process{world: w, db: b.db}
-			p.use(strconv.Itoa(i+1), p.apply)
-			require.NoError(t, p.handle(0, 0))
-			idle = append(idle, p)
-		}
-		a.hold()
-
-		var background sync.WaitGroup
-		defer background.Wait()
-		ctx := patiently(t)
-		w.queueVacuum(&background, "tenure_events")
-		for _, p := range idle {
-			background.Go(func() { _ = p.ledger.Verify(ctx) }) // It may time out, which is only logged.
-		}
-		w.awaitLocks(1 + connections)
-
-		require.NoError(t, b.ledger.Resume(ctx, "", true))
-	})
-}
-
-// The next owner cannot even find out whether the partition has a record.
-func TestTakeOver_StartsIfFindingRecordIsBlocked(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		w := newWorld(t, c)
-		p := w.newPauser()
-		a, b := w.start("a"), w.start("b")
-		a.generation = "first"
-		p.before.Store(regexp.MustCompile("^with old as"))
-
-		var background sync.WaitGroup
-		defer background.Wait()
-		defer close(p.resume)
-		background.Go(func() { assert.NoError(t, a.handle(0, 0)) })
-		<-p.paused
-		w.queueVacuum(&background, "tenure_stream")
-
-		require.NoError(t, b.ledger.Resume(patiently(t), "", true))
-	})
-}
-
-// One call loses its connection while another one is waiting to add a row to the record.
-func TestTakeOver_StartsIfAddingRowIsBlocked(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		w := newWorld(t, c)
-		breakNext := w.useHalfOpen()
-		a := w.start("a")
-		inCall, proceed := make(chan struct{}), make(chan struct{})
-		a.before = func(ctx context.Context, do execute, _ []event) error {
-			if a.calls.Load() > 1 {
-				return nil
-			}
-			close(inCall)
-			<-proceed
-			breakNext.Store(true)
-			return do(ctx, `select 1`)
-		}
-
-		var background sync.WaitGroup
-		ctx := patiently(t)
-		background.Go(func() { assert.NoError(t, a.applyAll(ctx, 0, 0)) })
-		<-inCall
-		w.queueVacuum(&background, "tenure_events")
-		background.Go(func() { assert.NoError(t, a.applyAll(ctx, 1, 1)) })
-		w.awaitLocks(2)
-
-		close(proceed)
-		background.Wait()
-		w.requireEffects(2)
-	})
-}
-
-// An operator's transaction blocks the takeover for longer than 5 s. It is reported, but not terminated.
-func TestTakeOver_WaitsForOtherPrograms(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, clients()[0])
-	require.NoError(t, w.start("a").handle(0, 0))
-	operator := w.inTransaction(`select from tenure_events for update`)
-
-	b := w.pgxLedger(w.pgx(w.url()), "effects", insertBatch)
-	require.ErrorContains(t, b.beginEpoch(t.Context()), "another transaction locks the record")
-
-	require.NoError(t, operator.Commit())
-	require.NoError(t, b.Apply(t.Context(), span(0, 1)))
-	w.requireEffects(2)
-}
-
-// expiring is the context of a process that was paused: Err finds that the lease has expired, but no timer has fired.
-type expiring struct {
-	context.Context
-
-	cancel     context.CancelFunc
-	hasExpired atomic.Bool
-}
-
-func newExpiring(t *testing.T) *expiring {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	t.Cleanup(cancel)
-
-	return &expiring{Context: ctx, cancel: cancel}
-}
-
-func (c *expiring) Err() error {
-	if c.hasExpired.Load() {
-		c.cancel()
-	}
-	return c.Context.Err()
-}
-
-// A process loses the partition while its takeover is blocked. It must leave the blocker alone.
-func TestTakeOver_FormerOwnerTerminatesNothing(t *testing.T) {
-	forEachClient(t, func(t *testing.T, c client) {
-		w := newWorld(t, c)
-		owner, former := w.start("owner"), w.start("former")
-		finish := owner.hold()
-
-		ctx := newExpiring(t)
-		var call sync.WaitGroup
-		call.Go(func() { assert.ErrorIs(t, former.applyAll(ctx, 0, 0), context.Canceled) })
-		w.awaitTakeover()
-		ctx.hasExpired.Store(true)
-		call.Wait()
-
-		require.NoError(t, finish())
-		require.Equal(t, int64(1), owner.calls.Load())
-	})
-}
-
-// A process is paused after its last check that it owns the partition. When its statement finally arrives, the
-// blocker's backend is running a transaction of the next owner.
-func TestTakeOver_LateTerminationSparesNextOwner(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, clients()[1]) // database/sql reuses the connection that was returned last.
-	p := w.newPauser()
-	former, next := w.start("former"), w.start("next")
-	p.before.Store(regexp.MustCompile("pg_terminate_backend"))
-	finish := next.hold()
-
-	ctx := newExpiring(t)
-	var call sync.WaitGroup
-	call.Go(func() { assert.ErrorIs(t, former.applyAll(ctx, 0, 0), context.Canceled) })
-	<-p.paused
-	ctx.hasExpired.Store(true)
-	require.NoError(t, finish())
-
-	next.before = func(context.Context, execute, []event) error {
-		if next.calls.Load() == 2 {
-			close(p.resume)
-			call.Wait()
-		}
-		return nil
-	}
-	require.NoError(t, next.handle(1, 1))
-	require.Equal(t, int64(2), next.calls.Load())
-}
-
-// Processes with different Postgres users wait for each other's transactions, unless they have pg_signal_backend.
-func TestTakeOver_OtherRoles(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, clients()[0])
-	w.exec(Schema)
-	urlOf := func(role string) string {
-		w.exec(`create role ` + role + ` login; grant all on all tables in schema public to ` + role + `;
-			grant usage on sequence effects_id_seq to ` + role)
-		return "postgres://" + role + "@" + w.server.Addr() + "/" + w.name + "?sslmode=disable"
-	}
-	a := w.startAt("a", urlOf("a_"+w.name))
-	b := w.pgxLedger(w.pgx(urlOf("b_"+w.name)), "effects", insertBatch)
-	resume := a.hold()
-
-	err := b.beginEpoch(t.Context())
-	require.ErrorContains(t, err, "a transaction of the previous owner has not ended")
-	require.ErrorContains(t, err, "grant pg_signal_backend")
-	require.Equal(t, byDatabase, causeOf(err))
-
-	w.exec(`grant pg_signal_backend to b_` + w.name)
-	require.NoError(t, b.Apply(patiently(t), span(0, 0)))
-	require.NoError(t, resume())
-	w.requireEffects(1)
 }
