@@ -88,15 +88,15 @@ func TestAuth_TermDependsOnPermissionNotOnToken(t *testing.T) {
 	keeper := startKeeper(t, app, ttl)
 
 	// etcd checks the permission for the keys on a lease, so the lease has one.
-	_, err := app.Put(testContext(t), prefix+testKey, "", clientv3.WithLease(awaitTerm(t, keeper).ID()))
+	term := awaitTerm(t, keeper)
+	_, err := app.Put(testContext(t), prefix+testKey, "", clientv3.WithLease(term.ID()))
 	require.NoError(t, err)
 
 	t.Run("token expires", func(t *testing.T) {
-		requireRenewedFor(t, awaitTerm(t, keeper), ttl+time.Second)
+		requireRenewedFor(t, term, ttl+time.Second)
 	})
 
 	t.Run("permission is revoked", func(t *testing.T) {
-		term := awaitTerm(t, keeper)
 		prefixEnd := clientv3.GetPrefixRangeEnd(prefix)
 
 		// No renewal is confirmed any more, and the term reports why.

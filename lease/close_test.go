@@ -170,9 +170,13 @@ func TestClose_InterruptsGrant(t *testing.T) {
 		waiter := startWaitingForTerm(keeper)
 		synctest.Wait()
 
-		// etcd is back too late for that grant, but in time for revoking the old lease.
+		// etcd is back in time for revoking the old lease, but later grants would be lost too.
 		etcd.heal()
+		etcd.update(func() { etcd.dropped = grantRequest })
+
+		began := time.Now()
 		require.NoError(t, keeper.Close(context.Background()))
+		require.Zero(t, time.Since(began))
 		require.ErrorIs(t, await(t, waiter).err, ErrKeeperClosed)
 	})
 }

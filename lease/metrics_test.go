@@ -47,6 +47,10 @@ func TestMetrics_ReportReplacedLease(t *testing.T) {
 func TestMetrics_ReportOutage(t *testing.T) {
 	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
 		keeper := etcd.startKeeper(t)
+
+		// The keeper has lost an earlier lease, for another reason.
+		etcd.deleteLease(awaitTerm(t, keeper))
+		elapse(time.Minute)
 		term := awaitTerm(t, keeper)
 
 		// etcd loses its leader, and has none a minute after the term has ended.
@@ -60,6 +64,11 @@ func TestMetrics_ReportOutage(t *testing.T) {
 		require.Equal(t, 1, metrics[`tenure_lease_losses_total{reason="no_leader"}`])
 		require.Zero(t, metrics["tenure_lease_trust_remaining_seconds"])
 		require.Greater(t, metrics["tenure_lease_renewal_failures_total"], 1)
+
+		// The keeper recovers, although its backoff has grown.
+		etcd.heal()
+		elapse(time.Minute)
+		require.NoError(t, keeper.Err())
 	})
 }
 
