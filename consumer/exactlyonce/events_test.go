@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -176,10 +177,17 @@ func TestApply_SurvivesLostCommit(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		proxy, url := w.startProxy()
+
+		var requests atomic.Int64
+		w.configure = func(config *pgx.ConnConfig) { config.DialFunc = dialCounting(&requests) }
 		a := w.startAt("a", url)
 
-		// The COMMIT does not reach Postgres.
-		handled := a.handleWithFaultAtCommit(proxy.CutToServer)
+		// The COMMIT is sent, but does not reach Postgres.
+		handled := a.handleWithFaultAtCommit(func() {
+			proxy.CutToServer()
+			requests.Store(0)
+		})
+		w.await("the COMMIT is sent", func() bool { return requests.Load() > 0 })
 
 		// The connection breaks, and the call is retried.
 		proxy.Reset()

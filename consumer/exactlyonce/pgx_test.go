@@ -361,10 +361,7 @@ func (w *world) openCountingRoundTrips() (db *Database[pgx.Tx], roundTrips func(
 	config, err := pgxpool.ParseConfig(w.url())
 	require.NoError(w.t, err)
 	config.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
-	config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		return countedConn{conn, &requests}, err
-	}
+	config.ConnConfig.DialFunc = dialCounting(&requests)
 
 	pool, err := pgxpool.NewWithConfig(w.t.Context(), config)
 	require.NoError(w.t, err)
@@ -386,6 +383,14 @@ func (w *world) openCountingRoundTrips() (db *Database[pgx.Tx], roundTrips func(
 	}
 }
 
+// dialCounting returns a dialer whose connections count the requests that they have sent.
+func dialCounting(requests *atomic.Int64) pgconn.DialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		return countedConn{conn, requests}, err
+	}
+}
+
 type countedConn struct {
 	net.Conn
 
@@ -393,6 +398,6 @@ type countedConn struct {
 }
 
 func (c countedConn) Write(data []byte) (int, error) {
-	c.writes.Add(1)
+	defer c.writes.Add(1)
 	return c.Conn.Write(data)
 }

@@ -61,6 +61,7 @@ func TestRecord_IsSeparateForEachGeneration(t *testing.T) {
 		a.use("0", a.apply)
 		a.generation = "created on Tuesday"
 		require.NoError(t, a.ledger.Resume(t.Context(), a.generation, false))
+		require.Equal(t, a.generation, a.ledger.Record().Generation)
 		require.NoError(t, a.handle(0, 5))
 		require.Equal(t, 10, w.countEffects())
 	})

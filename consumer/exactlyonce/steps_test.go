@@ -114,9 +114,10 @@ func TestSteps_DoneReadsDatabase(t *testing.T) {
 		require.True(t, w.isDone(reader))
 		require.False(t, w.isDone(w.open().partLedger("another name", w.part(), nil)))
 
-		// Even the owner that has finished it does not answer from memory.
+		// Neither the owner that has finished it nor the reader that has found it done answers from memory.
 		w.exec(`delete from tenure_part`)
 		require.False(t, w.isDone(owner))
+		require.False(t, w.isDone(reader))
 	})
 }
 
