@@ -26,10 +26,17 @@ func (t *rulesTest) claimKeepsOwnersClaims() {
 
 // A partition with another owner is omitted without an error, even if both owners use the same store.
 func (t *rulesTest) claimSkipsOtherOwnersPartitions() {
-	t.own(t.a, "ann", "2", "0", "1")
+	owned := t.own(t.a, "ann", "2", "0", "1")
 
+	// Bob loses through either store.
 	require.Empty(t, t.claim(t.b, "bob", "2", "0", "1"), "through another store")
 	require.Empty(t, t.claim(t.a, "bob", "2", "0", "1"), "through the same store")
+
+	// His attempts have not ended Ann's claims.
+	for i, again := range t.own(t.a, "ann", "2", "0", "1") {
+		require.NoError(t, owned[i].Err())
+		require.Same(t, owned[i], again)
+	}
 }
 
 // A claim asks etcd whether the owner still has its partitions. Otherwise it would return a claim that is lost.
