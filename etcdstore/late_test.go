@@ -93,6 +93,12 @@ func (c *heldCopies) loseConnection() { c.network.route.LoseConnection() }
 func (c *heldCopies) requireRetriesApplied() {
 	t := c.network.t
 	t.Helper()
+
+	// If a retry times out, the next one may complete the call before the first is counted.
+	c.network.reached.Wait(t, "the retries to be counted", func(counts map[string]network.TxnCount) bool {
+		return !slices.ContainsFunc(c.ids, func(id string) bool { return counts[id].Applied == 0 })
+	})
+
 	require.Equal(t, len(c.ids), c.network.reached.Sum(c.ids).Applied, "retries that etcd has applied")
 }
 
