@@ -155,6 +155,9 @@ func TestClaimOwnership_RelinquishOutlivesCanceledContext(t *testing.T) {
 		// The Processor has stopped, and ignores the result.
 		_, _ = a.tryRelinquish(canceled, owned)
 		require.Empty(t, a.listOwnership())
+
+		// The program runs it again, and the same store claims the partition as an unowned one.
+		a.claim()
 	})
 }
 

@@ -59,6 +59,7 @@ func TestMetrics_CheckpointOutcomes(t *testing.T) {
 	require.Equal(t, 3, values["tenure_checkpoint_duration_seconds"])
 	require.Equal(t, 5, values["tenure_checkpoint_batch_partitions"], "each checkpoint had its own request")
 	require.Equal(t, 2, values["tenure_partitions_owned"], "the store keeps a partition after a conflict")
+	require.Equal(t, 3, values[`tenure_claims_total{outcome="won"}`], "a checkpoint is no claim")
 }
 
 // A superseded checkpoint is never sent, but it counts as durable, because its caller is told so.

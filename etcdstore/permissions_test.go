@@ -37,30 +37,23 @@ func TestStore_DeniedPartitionFailsAlone(t *testing.T) {
 	allowWritesExcept(t, cluster, group, partitions[denied])
 	s := startWithKeeper(t, cluster.Client(t, asEtcdUser("consumer")))
 
-	t.Run("claims", func(t *testing.T) {
-		t.Parallel()
+	// One call claims all partitions, and wins all but the denied one.
+	won, err := s.Claim(harness.Context(t), group, "owner", partitions, nil)
+	require.ErrorIs(t, err, tenure.ErrPermissionDenied)
+	require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
+	require.Equal(t, slices.Concat(partitions[:denied], partitions[denied+1:]), idsOf(won))
 
-		won, err := s.Claim(harness.Context(t), group, "owner", partitions, nil)
-		require.ErrorIs(t, err, tenure.ErrPermissionDenied)
-		require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
-
-		require.Equal(t, slices.Concat(partitions[:denied], partitions[denied+1:]), idsOf(won))
-		require.Equal(t, txn.DefaultMaxOps, opsLimit(s))
-		require.NoError(t, s.Release(harness.Context(t), won...))
+	// After that rejection, concurrent checkpoints also fail only for the denied partition.
+	errs := errorsOfConcurrentCalls(len(partitions), func(i int) error {
+		return s.SetCheckpoint(harness.Context(t), atOf(group, partitions[i], 1))
 	})
+	require.ErrorIs(t, errs[denied], tenure.ErrPermissionDenied)
+	require.NotErrorIs(t, errs[denied], tenure.ErrOutcomeUnknown)
+	require.NoError(t, errors.Join(slices.Delete(errs, denied, denied+1)...))
 
-	t.Run("checkpoints", func(t *testing.T) {
-		t.Parallel()
-
-		errs := errorsOfConcurrentCalls(len(partitions), func(i int) error {
-			return s.SetCheckpoint(harness.Context(t), atOf(group, partitions[i], 1))
-		})
-		require.ErrorIs(t, errs[denied], tenure.ErrPermissionDenied)
-		require.NotErrorIs(t, errs[denied], tenure.ErrOutcomeUnknown)
-
-		require.NoError(t, errors.Join(slices.Delete(errs, denied, denied+1)...))
-		require.Equal(t, txn.DefaultMaxOps, opsLimit(s))
-	})
+	// Neither has affected the limits or the release of the other partitions.
+	require.Equal(t, txn.DefaultMaxOps, opsLimit(s))
+	require.NoError(t, s.Release(harness.Context(t), won...))
 }
 
 // startEtcdWithReader starts an etcd on which the user "consumer" may only read the store's keys.

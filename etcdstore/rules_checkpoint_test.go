@@ -39,9 +39,12 @@ func (t *rulesTest) checkpointRejectsFormerOwner() {
 
 // The fence belongs to a claim, not to an owner. It stays closed when the partition returns to the same owner (G3).
 func (t *rulesTest) checkpointRejectsFormerClaimOfSameOwner() {
-	// The partition moves from Ann to Bob and back.
 	first := t.own(t.a, "ann", "0")[0]
+	require.NoError(t, first.Checkpoint(t.Context(), tenure.At(3)))
+
+	// Bob steals the partition. Ann learns that from a rejected checkpoint, and steals it back.
 	second := take(t.T, t.b, "bob", first)[0]
+	require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost)
 	third := take(t.T, t.a, "ann", second)[0]
 
 	// Only the latest claim can write.
