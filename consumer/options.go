@@ -48,8 +48,9 @@ type Options struct {
 
 	// MaxConsecutiveSkips limits the damage from a broken deployment or dependency: after this many skips without a
 	// success, the partition keeps retrying its next event instead. The count is stored in the checkpoint, so it
-	// survives restarts and moves, and only a reset clears it. [tenure.Permanent] errors count too, so by default the
-	// eleventh in a row blocks the partition. To ignore an event, return nil. Defaults to 10.
+	// survives restarts and moves, unless the checkpoint has passed a gap since the last skip. A reset of the
+	// checkpoint clears it. [tenure.Permanent] errors count too, so by default the eleventh in a row blocks the
+	// partition. To ignore an event, return nil. Defaults to 10.
 	MaxConsecutiveSkips int
 
 	// CheckpointCount is the maximum number of events that a partition may process beyond its stored checkpoint, and so
