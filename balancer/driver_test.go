@@ -212,6 +212,10 @@ func TestDriver_PublishesEventOfSlowCall(t *testing.T) {
 
 		endCall()
 		f.awaitNoFailures()
+
+		// A later failure of the same run gets a new record.
+		run.Report(failuresOfEvent(tenure.At(11), 2))
+		f.awaitBlockingEvent(11)
 	})
 }
 
@@ -276,6 +280,10 @@ func TestDriver_PublishesLimitOfSlowKey(t *testing.T) {
 		// The limit ends.
 		run.Report(driver.FailureReport{})
 		f.awaitNoFailures()
+
+		// The first key reaches another limit, and is published again.
+		run.Report(driver.FailureReport{Limit: groups.LimitBufferBytes, Key: "big"})
+		require.Equal(t, groups.LimitBufferBytes, f.awaitSlowKey("big").Limit)
 	})
 }
 

@@ -75,6 +75,36 @@ func TestGrace_EndsIfMemberDoesNotReturn(t *testing.T) {
 	})
 }
 
+// A member that returns within its grace finds the grace record of its former process. It must still get a grace of its
+// own, or the next restart would cause a rebalance.
+func TestGrace_AppliesAgainAfterRestart(t *testing.T) {
+	runOnSharedEtcd(t, 4, func(t *testing.T, f *fleet) {
+		const grace = 3 * time.Second
+		f.ttl = 10 * time.Second // Events repeat if a lease is renewed late.
+		events := newLedger(t)
+		first := f.start("a", events.handler("a"), graceOf(grace))
+		f.start("b", events.handler("b"), graceOf(grace))
+		f.awaitBalanced(2)
+
+		// One member restarts.
+		first.leave()
+		f.awaitOwned("a", 0)
+		second := f.start("a", events.handler("a"), graceOf(grace))
+		f.awaitBalanced(2)
+		events.awaitAll(f.ids)
+
+		// It leaves again, and its partitions are reserved for a whole grace.
+		second.leave()
+		left := time.Now()
+		f.awaitOwned("b", 4)
+		require.GreaterOrEqual(t, time.Since(left), grace)
+		f.requireWithin(left, f.ttl+grace+2*time.Second)
+
+		events.awaitAll(f.ids)
+		events.requireOnce()
+	})
+}
+
 // Partitions that a member releases before it leaves are not reserved by its grace, no matter how quickly it releases
 // them.
 func TestGrace_DoesNotReserveReleasedPartitions(t *testing.T) {

@@ -100,7 +100,7 @@ func TestRun_DoesNotWaitForHungCallbacks(t *testing.T) {
 	t.Parallel()
 
 	for name, makeItHang := range map[string]func(*programCallbacks, func()){
-		"the first call of the source": func(c *programCallbacks, hang func()) { c.onFirstListing = hang },
+		"the first call of the source": func(c *programCallbacks, hang func()) { c.onEachListing = hang },
 		"a later one":                  func(c *programCallbacks, hang func()) { c.onLaterListing = hang },
 		"Lag":                          func(c *programCallbacks, hang func()) { c.onLag = hang },
 		"the handler":                  func(c *programCallbacks, hang func()) { c.onHandler = hang },
@@ -138,7 +138,7 @@ func TestRun_DoesNotWaitForHungCallbacks(t *testing.T) {
 
 // programCallbacks is what a program does at the start of each callback. A nil function does nothing.
 type programCallbacks struct {
-	onFirstListing, onLaterListing, onLag, onHandler func()
+	onEachListing, onLaterListing, onLag, onHandler func()
 }
 
 // start starts a member with a source, a Lag and an idle handler that call c's functions.
@@ -152,9 +152,8 @@ func (c *programCallbacks) start(f *fleet) *testMember {
 
 	var listings atomic.Int64
 	source := func(context.Context) ([]string, error) {
-		if listings.Add(1) == 1 {
-			call(c.onFirstListing)
-		} else {
+		call(c.onEachListing)
+		if listings.Add(1) > 1 {
 			call(c.onLaterListing)
 		}
 		return f.ids, nil
