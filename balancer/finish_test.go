@@ -13,6 +13,8 @@ import (
 // with each part of a long job.
 func TestMember_ForgetsFinishedParts(t *testing.T) {
 	run(t, 4, func(_ *testing.T, f *fleet) {
+		f.ttl = longTTL // A late renewal would restart the handler, whose recovery would then take another minute.
+
 		// The member works for a job, and the first run of part 1 fails.
 		var hasFailed atomic.Bool
 		m := f.make("a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
