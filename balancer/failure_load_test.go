@@ -27,6 +27,8 @@ import (
 // All handlers or members fail at the same time, for a while. The load on etcd depends on the number of members, not on
 // that of partitions, and ten seconds after the failure the members send almost nothing. "make soak" runs it at full
 // size, and also checks the latency that other clients of etcd see.
+//
+//nolint:tparallel // Its load would make the short leases of other tests expire.
 func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	testkit.SkipUnderRace(t)         // The race detector makes etcd too slow for its time limits.

@@ -162,12 +162,13 @@ func (c *programCallbacks) start(f *fleet) *testMember {
 		call(c.onHandler)
 		return idleHandler(ctx, p)
 	}
-	lag := func(context.Context, string, tenure.Position) (int64, error) {
-		call(c.onLag)
-		return 0, nil
-	}
 
-	m := f.make("a", source, handler, func(o *Options) { o.Lag = lag })
+	m := f.make("a", source, handler, func(o *Options) {
+		o.Lag = func(context.Context, string, tenure.Position) (int64, error) {
+			call(c.onLag)
+			return 0, nil
+		}
+	})
 	m.run()
 	return m
 }

@@ -150,7 +150,7 @@ func TestReclaim_CauseStaysClusterChangeUntilSuccess(t *testing.T) {
 		interrupted := await(t, reclaims)
 		require.ErrorIs(t, interrupted.cause, ErrClusterChanged)
 		etcd.silence()
-		await(t, interrupted.canceled)
+		require.ErrorIs(t, await(t, interrupted.canceled), tenure.ErrUnreachable)
 		etcd.heal()
 
 		// It is told of the restore again, and this time it succeeds.

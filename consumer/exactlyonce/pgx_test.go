@@ -220,8 +220,6 @@ func leaveBatchOpen(result error) func(context.Context, pgx.Tx) error {
 }
 
 // waysToInsert returns functions that each insert one effect, with a different feature of pgx.
-//
-//nolint:gocognit // The ways have nothing in common.
 func waysToInsert() map[string]func(ctx context.Context, tx pgx.Tx) error {
 	const insert = `insert into effects (event) values ($1)`
 

@@ -16,12 +16,12 @@ func TestRecord_IsSeparateForEachName(t *testing.T) {
 		a := w.start("a")
 
 		received := 0
-		count := func(_ context.Context, _ execute, events []event) error {
-			received += len(events)
-			return nil
-		}
 		handleAs := func(name string) error {
-			return a.db.eventLedger(name, w.partition("0"), count).Apply(t.Context(), span(0, 1))
+			ledger := a.db.eventLedger(name, w.partition("0"), func(_ context.Context, _ execute, events []event) error {
+				received += len(events)
+				return nil
+			})
+			return ledger.Apply(t.Context(), span(0, 1))
 		}
 
 		// The handler "effects" has applied two events. One with another name still receives them.
