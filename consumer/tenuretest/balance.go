@@ -6,12 +6,12 @@ import (
 	"maps"
 	"slices"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // WaitBalanced waits until a group has that many members, they own all its partitions, and their shares differ by at
@@ -62,17 +62,21 @@ func (e *Etcd) WaitBalanced(group tenure.Group, members int) (shares map[string]
 
 // explainMissing returns the error for a group that no member has joined. The test may have misnamed it.
 func explainMissing(ctx context.Context, store *groups.Store) error {
-	all, err := admin.ListGroups(ctx, store)
+	keys := store.Session.Keys
+	response, err := store.Session.Txn.Get(ctx, keys.Prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return err
 	}
 
 	var names []string
-	for _, snapshot := range all {
-		names = append(names, snapshot.Group.String())
+	for _, kv := range response.Kvs {
+		if group, _, _, err := keys.Parse(string(kv.Key)); err == nil {
+			names = append(names, group.String())
+		}
 	}
 
-	return fmt.Errorf("no member has joined it; the groups under that prefix are %q", names)
+	// etcd sorts by key, so a group's keys are adjacent.
+	return fmt.Errorf("no member has joined it; the groups under that prefix are %q", slices.Compact(names))
 }
 
 // sharesOf returns the partitions of each member, and those that no member owns.
