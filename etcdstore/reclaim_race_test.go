@@ -50,6 +50,7 @@ func TestReclaim_RetryAfterLostResponse(t *testing.T) {
 func TestReclaim_DropsStaleStateAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
+	d.Session().Manage() // An audit would notice the deletion below, and leave nothing to reclaim.
 	claim := d.own(t, "0")[0]
 	require.NoError(t, claim.Checkpoint(harness.Context(t), tenure.At(100)))
 	next := d.newTerm(t)
