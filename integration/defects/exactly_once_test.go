@@ -10,7 +10,7 @@ func exactlyOnce() []Defect {
 	}
 	return []Defect{
 		{"A record does not name the generation, so events of a recreated hub count as applied", in("events.go",
-			`key.generation = generation`, `_ = generation`,
+			`l.key.generation = generation`, `_ = generation`,
 		), Finder{recorder, "TestRecord_IsSeparateForEachGeneration"}},
 		{"Events are skipped because a database cannot be reached", in("errors.go",
 			`return tenure.RetryAfter(delay, err)`, `return tenure.Permanent(tenure.RetryAfter(delay, err))`,
