@@ -168,8 +168,10 @@ func TestCluster(t *testing.T) {
 	blocks := regexp.MustCompile("(?s)```(sh|yaml)\n(.*?)```").FindAllStringSubmatch(chapters, -1)
 	for _, block := range blocks {
 		if block[1] == "yaml" {
-			// Three nodes on one machine are slow, which must not cost them their leases.
-			values := strings.Replace(block[2], "--partitions=64]", "--partitions=12]\n  ttlSeconds: 15", 1)
+			// There is no database to check. Three nodes on one machine are slow, which must not cost them their leases.
+			const example = "--partitions=64, --check=pg_isready -h db]"
+			require.Contains(t, block[2], example)
+			values := strings.Replace(block[2], example, "--partitions=12, --check=busybox true]\n  ttlSeconds: 15", 1)
 			require.NoError(t, os.WriteFile(filepath.Join(c.folder, "my-values.yaml"), []byte(values), 0o600))
 		}
 	}
