@@ -33,7 +33,7 @@ func TestLock_CancelsHolderBeforeNextAcquires(t *testing.T) {
 	awaitQueueLength(t, client, 2)
 	require.True(t, fencedWriteSucceeds(t, client, lock))
 
-	// The holder's network goes silent. By the time that the waiter has the lock, the holder is canceled and fenced.
+	// The holder is cut off from etcd. It is canceled and fenced before the waiter acquires the lock.
 	proxy.Silence()
 	waiter.awaitLock(t)
 
