@@ -59,8 +59,7 @@ func TestStreams_MoreLocksThanStreamLimit(t *testing.T) {
 	}
 }
 
-// Callers may give up at any moment of their wait. etcd's client keeps the gRPC stream of a watch that is canceled
-// before etcd has confirmed it, so such callers could leak one each.
+// Callers may give up at any moment of their wait.
 func TestStreams_AreNotLeakedByCanceledWaits(t *testing.T) {
 	t.Parallel()
 
@@ -77,11 +76,6 @@ func TestStreams_AreNotLeakedByCanceledWaits(t *testing.T) {
 			for i := range 100 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*100*time.Microsecond)
 				require.ErrorIs(t, lease.WithLock(ctx, client, lockKey, doNothing, nil), context.DeadlineExceeded)
-
-				for range etcdrpc.Watch(ctx, client, lockKey, clientv3.WithRev(1)) {
-					t.Error("a watch with an expired context has a response")
-				}
-
 				cancel()
 			}
 
@@ -94,6 +88,46 @@ func TestStreams_AreNotLeakedByCanceledWaits(t *testing.T) {
 			awaitQueueLength(t, client, 1)
 		})
 	}
+}
+
+// etcd's client keeps the gRPC stream of a watch that is canceled before etcd has confirmed it. Unless another watch
+// uses that stream later, it stays open, and a node that shuts down waits for it.
+func TestStreams_AreNotLeakedByUnconfirmedWatch(t *testing.T) {
+	t.Parallel()
+
+	// The caller gives up while its request is on the way to etcd.
+	giveUps := make(chan context.CancelFunc, 1)
+	beforeSending := func() {
+		select {
+		case giveUp := <-giveUps:
+			giveUp()
+			time.Sleep(20 * time.Millisecond) //nolint:forbidigo // This is the network's delay, not a wait for an event.
+		default:
+		}
+	}
+
+	var openStreams atomic.Int64
+	client := etcdtest.Start(t).Client(t, withDialOptions, countOpenStreams(&openStreams), onStreamSend(beforeSending))
+	watchAndGiveUp := func() {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		giveUps <- cancel
+		for range etcdrpc.Watch(ctx, client, lockKey, clientv3.WithRev(1)) {
+			t.Error("the watch of a missing key has a response")
+		}
+	}
+	watchAndGiveUp()
+
+	// The stream is closed. Watch waits only briefly for the confirmation, so if the machine has stalled, try again.
+	require.Eventually(t, func() bool {
+		isClosed := openStreams.Load() == 0
+		if !isClosed {
+			watchAndGiveUp()
+		}
+
+		return isClosed
+	}, harness.Timeout, 100*time.Millisecond)
 }
 
 // credentials prepare an etcd for each kind of client, and return its configuration. A client with a password
@@ -132,4 +166,32 @@ func holdLockWithoutStreams(t *testing.T, client *clientv3.Client) {
 	key := fmt.Sprintf("%s/%x", lockKey, int64(granted.ID))
 	_, err = client.Put(harness.Context(t), key, "", clientv3.WithLease(granted.ID))
 	require.NoError(t, err)
+}
+
+// onStreamSend calls before for each message that the client is about to send on a gRPC stream.
+func onStreamSend(before func()) func(*clientv3.Config) {
+	return func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainStreamInterceptor(func(
+			ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+			options ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			stream, err := open(ctx, desc, conn, method, options...)
+			if err != nil {
+				return nil, err
+			}
+
+			return observedStream{ClientStream: stream, beforeSend: before}, nil
+		}))
+	}
+}
+
+type observedStream struct {
+	grpc.ClientStream
+
+	beforeSend func()
+}
+
+func (s observedStream) SendMsg(message any) error {
+	s.beforeSend()
+	return s.ClientStream.SendMsg(message)
 }
