@@ -50,11 +50,26 @@ func TestIsDead_FalseForPausedProcess(t *testing.T) {
 func TestIsDead_FalseWithoutFile(t *testing.T) {
 	t.Parallel()
 
-	// A name comes from etcd, so it must not be able to lead to another lock's file either.
-	pathToOtherLock := "../shm/" + prefix + abandonedLock(t).Name()
-	for _, name := range []string{"", "elsewhere", pathToOtherLock} {
-		require.False(t, IsDead(name), name)
-	}
+	require.False(t, IsDead("elsewhere"))
+	require.False(t, IsDead(""))
+}
+
+// A name comes from etcd, so it must not lead out of the folder of the locks.
+func TestIsDead_FalseForFileInAnotherFolder(t *testing.T) {
+	t.Parallel()
+
+	other := rand.Text()
+	require.NoError(t, os.Mkdir(path(other), 0o700))
+	t.Cleanup(func() { _ = os.RemoveAll(path(other)) })
+
+	// An unlocked file moves there, under a name that is right in all other respects.
+	boot, err := os.ReadFile(bootID)
+	require.NoError(t, err)
+	local := abandonedLock(t).Name()
+	nested := nameOf(other+"/"+rand.Text(), boot, find(local))
+	require.NoError(t, os.Rename(path(local), path(nested)))
+
+	require.False(t, IsDead(nested))
 }
 
 // A process that has released its lock may still be running.
