@@ -34,6 +34,7 @@ func TestEach_EventNamesItsPartition(t *testing.T) {
 		// The second one continues from it.
 		w.start(backlog(400), check, options{})
 		w.awaitHandled(400)
+		require.Equal(t, upTo(400), w.handled())
 	})
 }
 

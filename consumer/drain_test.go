@@ -16,8 +16,8 @@ import (
 // repeats no event (G5).
 func TestDrain_WaitsForOneCall(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		// Each event takes 200 ms, so the backlog lasts for 80 s.
-		const events = 400
+		// Each event takes 200 ms, so the backlog lasts for 100 s, which is longer than all four rollouts.
+		const events = 500
 		send := consumer.Each(func(ctx context.Context, e event) error {
 			pass(200 * time.Millisecond)
 			//nolint:testifylint // require must not be called outside the test's goroutine.
@@ -40,6 +40,7 @@ func TestDrain_WaitsForOneCall(t *testing.T) {
 			owner = successor
 		}
 
+		w.awaitHandled(events)
 		require.Equal(t, upTo(events), w.handled())
 	})
 }
