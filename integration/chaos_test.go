@@ -69,7 +69,7 @@ func chaosSeed(t *testing.T) uint64 {
 func (w *testbed) runChaos(duration time.Duration) {
 	w.t.Helper()
 
-	// Three members and three callers start. There are no faults to heal yet, so healAll only waits for the members.
+	// Three members and three callers start. There are no faults to heal yet, but all partitions must soon have owners.
 	for range 3 {
 		w.startMember()
 		w.startCaller()
@@ -136,7 +136,10 @@ func (w *testbed) injectRandom() bool {
 // pickVictim returns one of the processes. It favors the planner, whose faults affect the whole group.
 func (w *testbed) pickVictim(processes []string) string {
 	victim := w.pick(processes)
-	if planner := w.planner(); planner != "" && w.random.IntN(4) == 0 {
+
+	// Draw before asking etcd. Otherwise a slow response would shift all later choices of the seed.
+	favorsPlanner := w.random.IntN(4) == 0
+	if planner := w.planner(); favorsPlanner && planner != "" {
 		return planner
 	}
 
