@@ -114,6 +114,9 @@ func (s *situation) join(owner string) {
 
 	s.fleet.run("--owner-id", owner, "--", "sh", "-c", beater)
 	s.await("member list orders/billing", "\n"+owner+" ")
+
+	// The first member lists the partitions only after it has joined. Until then, commands reject their names.
+	s.awaitRecord("control/partitions", "partitions")
 }
 
 // joinStuck starts a member, and waits until it runs both partitions. Its workers ignore the request to stop.
