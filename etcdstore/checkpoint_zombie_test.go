@@ -11,7 +11,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
-// A former claim cannot write, even if the same owner has the partition again, on the same lease. So the fence
+// A former claim cannot write, even if the same owner reclaims the partition on the same lease. So the fence
 // is the ModRevision of the ownership record.
 func TestCheckpoint_RejectsZombieAfterABA(t *testing.T) {
 	t.Parallel()
