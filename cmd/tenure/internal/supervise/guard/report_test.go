@@ -1,7 +1,10 @@
 package guard
 
 import (
+	"net"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -18,17 +21,7 @@ func TestReport_EndDoesNotOvertakeStart(t *testing.T) {
 		exitStatus3 = unix.WaitStatus(3 << 8)
 	)
 
-	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
-	require.NoError(t, err)
-
-	ours, err := unixConn(ends[0])
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = ours.Close() })
-
-	theirs, err := unixConn(ends[1])
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = theirs.Close() })
-
+	ours, theirs := linkEnds(t)
 	receiver := New("", nil, nil, nil)
 	processes := make([]*Process, workers)
 	for id := range processes {
@@ -59,4 +52,51 @@ func TestReport_EndDoesNotOvertakeStart(t *testing.T) {
 		require.EqualError(t, p.Err(), "exit status 3")
 		require.Equal(t, pid, p.Pid(), "worker %d has run, but looks as if it never started", id)
 	}
+}
+
+// A guard that was stopped, or had no CPU, must not report a killed worker as stuck if it has exited meanwhile.
+//
+// The guard is in this process, and reaps any of its children. So no other test may run concurrently.
+func TestReport_HasExitStatusAfterGuardWasStalled(t *testing.T) {
+	pid, err := syscall.ForkExec("/bin/sleep", []string{"sleep", "600"}, &syscall.ProcAttr{Sys: Attributes()})
+	require.NoError(t, err)
+
+	ours, theirs := linkEnds(t)
+	w := &worker{id: 1, phase: phaseRunning, pid: pid, release: func() {}}
+	g := &guard{link: newLink(theirs, nil), starter: &starter{}, workers: map[int]*worker{w.id: w}}
+
+	// The guard kills the worker, which exits.
+	g.kill(w)
+	require.Eventually(t, func() bool { return hasExited(pid) }, testTimeout, time.Millisecond)
+
+	// When the guard runs again, killTimeout has passed. It notices that before the SIGCHLD.
+	g.setDeadline(w, Now())
+	g.killExpired()
+
+	g.reporting.Wait()
+	require.NoError(t, theirs.CloseWrite())
+
+	var reports []message
+	receive(ours, func(m message) { reports = append(reports, m) })
+	require.Len(t, reports, 1)
+	require.Empty(t, reports[0].Text)
+	require.Equal(t, int(unix.SIGKILL), reports[0].Number)
+}
+
+// linkEnds returns the supervisor's and the guard's end of a link.
+func linkEnds(t *testing.T) (ours, theirs *net.UnixConn) {
+	t.Helper()
+
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	require.NoError(t, err)
+
+	ours, err = unixConn(ends[0])
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = ours.Close() })
+
+	theirs, err = unixConn(ends[1])
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = theirs.Close() })
+
+	return ours, theirs
 }
