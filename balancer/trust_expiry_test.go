@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -63,18 +64,22 @@ func TestTrustExpiry_PartitionMovesAfterRecovery(t *testing.T) {
 
 // A member also catches up on an ownership that it has lost while its trust had expired by the clock.
 func TestTrustExpiry_LossIsDetectedAfterRecovery(t *testing.T) {
-	run(t, 1, func(_ *testing.T, f *fleet) {
+	run(t, 1, func(t *testing.T, f *fleet) {
 		a := startWithJumpingClock(f)
 		ownership := f.mirror.Snapshot().Ownerships["0"]
 
-		// Trust expires shortly before a renewal. In that gap, an operator deletes the ownership.
+		// Trust expires shortly before a renewal. In that gap, an operator releases the partition by force. That alerts
+		// the member, which has to put off its audit.
 		term := a.awaitMomentBeforeRenewal()
 		a.expireTrustUntilRenewal(term)
-		f.deleteKey("ownership", "0")
+		expired := time.Now()
+		require.NoError(t, admin.DeleteOwnerships(soon(t), f.observer.Store, ownership))
 
-		// After the renewal, the member notices the loss.
+		// After the renewal, the member notices the loss. It does not sleep until the renewal after that, or until its
+		// periodic audit.
 		f.awaitClaimedAgain(ownership)
 		a.requireRenewalWasInTime(term)
+		f.requireWithin(expired, f.ttl/4)
 	})
 }
 
