@@ -16,6 +16,10 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
+// steadyTTL outlasts the stalls of a busy machine. With a shorter lease, a member may lose trust while it leaves, and
+// then cannot write its last checkpoints.
+const steadyTTL = 10 * time.Second
+
 // When members join and leave, every event is handled exactly once (G5). The partitions of a member that has left are
 // handled again within 100 ms of its last drain (G6).
 func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
@@ -25,7 +29,7 @@ func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
 	testkit.Within(t, limit, func(t *testing.T) time.Duration {
 		// Three members handle 64 busy partitions.
 		group := newProcessGroup(t, startEtcdProcess(t), 64, func(config *member.Config) {
-			config.TTL = 10 * time.Second // A lost lease would repeat events.
+			config.TTL = steadyTTL // A lost lease would repeat events.
 		})
 		group.start("a", "b", "c")
 		group.awaitShared("a", "b", "c")
@@ -53,16 +57,15 @@ func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
 }
 
 // All partitions of a killed member have a new owner within the TTL and a second (G6). The time depends on when the
-// member last renewed its lease, so the test kills 8 members, or 20 with -tags integration, in four groups.
+// member last renewed its lease, so the test kills 20 members, in four groups.
 func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It repeats a trial 20 times.
+
 	const (
 		groups = 4
+		kills  = 20 / groups
 		limit  = ttl + time.Second
 	)
-	kills := 8 / groups
-	if testkit.Integration {
-		kills = 20 / groups
-	}
 	endpoints := startEtcdProcess(t)
 
 	slowestTakeover := func(t *testing.T) time.Duration {
@@ -80,7 +83,11 @@ func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
 			claimedAt := group.awaitReassigned(victim, owned)
 			takeovers = append(takeovers, (claimedAt - killedAt).Round(time.Millisecond))
 
-			// A member with a new owner ID replaces it.
+			// A member with a new owner ID replaces it. The last ones will not be killed, but leave.
+			if round >= kills-len(running) {
+				group.config.TTL = steadyTTL
+			}
+
 			replacement := fmt.Sprintf("%s%d", victim, round)
 			running = append(running[1:], replacement)
 			group.start(replacement)
@@ -149,8 +156,10 @@ func TestGroup_HandsOverThousandPartitionsInTime(t *testing.T) {
 func TestGroup_FencesPausedMember(t *testing.T) {
 	t.Parallel()
 
-	// A late checkpoint counts as rejected only once etcd has responded, which can take long on a busy machine.
 	group := newProcessGroup(t, startEtcdProcess(t), 24, func(config *member.Config) {
+		config.TTL = steadyTTL
+
+		// A late checkpoint counts as rejected only once etcd has responded, which can take long on a busy machine.
 		config.LateTimeout = awaitTimeout
 	})
 	group.start("a", "b", "c")
