@@ -1,3 +1,5 @@
+//go:build integration
+
 package defects
 
 import (
@@ -47,6 +49,9 @@ func All() []Defect {
 			edit("balancer/internal/runstate", "run.go", `		c.run.end(err)
 `, ``),
 		}, simulation},
+		{"Nothing wakes a member whose trust has expired by the clock, and is then renewed", []build.Edit{
+			edit("balancer", "reconciler.go", `rc.loop.wakeBy(now.Add(rc.trust.stopTimeout / trustChecks))`, ``),
+		}, Finder{"balancer", "TestTrustExpiry_LossIsDetectedAfterRecovery"}},
 		{"Checkpoints are not fenced", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `isOwner := claim.Fence()`,
 				`isOwner := clientv3.Compare(clientv3.ModRevision(claim.key), ">", -1)`),

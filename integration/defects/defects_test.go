@@ -1,3 +1,5 @@
+//go:build integration
+
 package defects
 
 import (
@@ -12,25 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
 	"github.com/tenure-go/tenure/integration/testkit"
 )
-
-// Every edit matches the code. If you change a quoted line, update its defect too.
-//
-// Only "make defects" and "make ci" check this, so that a correct change in progress does not fail "go test ./...".
-func TestDefects_MatchSource(t *testing.T) {
-	t.Parallel()
-	testkit.SkipUnlessIntegration(t) // Otherwise each refactoring would fail the default tests.
-
-	for _, defect := range All() {
-		assert.NoError(t, build.CheckEdits(defect.Edits...), defect.Name)
-	}
-}
 
 // budgetEnv is the environment variable that enables the tests that look for defects. It sets how long a test may look
 // for one.
@@ -88,12 +77,12 @@ var simulated = regexp.MustCompile(`^((balancer|consumer)(/(job|internal)|$)|int
 func look(t *testing.T, defect Defect, by Finder, budget time.Duration) bool {
 	t.Helper()
 
-	edits := defect.Edits
+	buildTest := build.Test
 	if by == simulation {
-		edits = slices.Concat(edits, detsched.Edits())
+		buildTest = detsched.BuildTest
 	}
 
-	binary, err := build.Test(t.TempDir(), by.Package, edits...)
+	binary, err := buildTest(t.TempDir(), by.Package, defect.Edits...)
 	require.NoError(t, err)
 
 	found, took := runTest(t, binary, by, budget)

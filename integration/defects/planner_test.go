@@ -1,3 +1,5 @@
+//go:build integration
+
 package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"

@@ -6,7 +6,6 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
 	"github.com/tenure-go/tenure/integration/testkit"
 )
@@ -55,12 +54,6 @@ func buildBinary(folder string) (path string, isDeterministic bool, err error) {
 		return path, detsched.Enabled, err
 	}
 
-	if err := build.CheckEdits(detsched.Edits()...); err != nil {
-		fmt.Fprintln(os.Stderr, "runs cannot be repeated exactly with this version of Go:", err)
-		path, err = os.Executable()
-		return path, false, err
-	}
-
-	path, err = build.Test(folder, "integration/simulation", detsched.Edits()...)
+	path, err = detsched.BuildTest(folder, "integration/simulation")
 	return path, true, err
 }

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -41,7 +42,7 @@ type Edit struct {
 // The binary is kept, because linking takes seconds and the go command relinks only after a change.
 func Program(name, folder, pkg string) (string, error) {
 	return InBin(name, func(root, binary string) error {
-		return command("go", "build", "-C", filepath.Join(root, folder), "-o", binary, pkg)
+		return execute(testkit.Command("go", "build", "-C", filepath.Join(root, folder), "-o", binary, pkg))
 	})
 }
 
@@ -87,15 +88,16 @@ func Test(dir, pkg string, edits ...Edit) (string, error) {
 	return binary, nil
 }
 
-// CheckEdits returns an error if an edit does not match the source.
-func CheckEdits(edits ...Edit) error {
-	overlaid := make(sources)
+// Apply returns the contents of the edited files by their paths, or an error if an edit does not match the source.
+func Apply(edits ...Edit) (map[string]string, error) {
+	edited := make(sources)
 	for _, e := range edits {
-		if err := overlaid.apply(e); err != nil {
-			return err
+		if err := edited.apply(e); err != nil {
+			return nil, err
 		}
 	}
-	return nil
+
+	return edited, nil
 }
 
 // dir returns the directory of the file.
@@ -105,7 +107,8 @@ func (e Edit) dir() (string, error) {
 		root, err := root()
 		return filepath.Join(root, e.Package), err
 	case Std:
-		return output("list", "-f", "{{.Dir}}", e.Package)
+		goroot, err := linkedGoroot()
+		return filepath.Join(goroot, "src", e.Package), err
 	default:
 		return output("list", "-f", "{{.Dir}}", path.Join(e.Module, e.Package))
 	}
@@ -113,6 +116,24 @@ func (e Edit) dir() (string, error) {
 
 // root returns this module's directory. The result is cached because the go command is slow.
 var root = sync.OnceValues(func() (string, error) { return output("list", "-m", "-f", "{{.Dir}}") })
+
+// linkedGoroot returns the path of a symbolic link to GOROOT. A toolchain that GOTOOLCHAIN has downloaded is in the
+// module cache, whose paths the go command does not accept in an overlay.
+var linkedGoroot = sync.OnceValues(func() (string, error) {
+	goroot, err := output("env", "GOROOT")
+	if err != nil {
+		return "", err
+	}
+
+	name := fmt.Sprintf("goroot-%.4x", sha256.Sum256([]byte(goroot)))
+	return InBin(name, func(_, link string) error {
+		if err := os.Symlink(goroot, link); !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+
+		return nil
+	})
+})
 
 func run(dir string, edits []Edit, verb string, args ...string) error {
 	overlaid, copied := make(sources), make(sources)
@@ -143,13 +164,25 @@ func run(dir string, edits []Edit, verb string, args ...string) error {
 		}
 		args = append([]string{"-modfile", modfile}, args...)
 	}
-	return command("go", append([]string{verb}, args...)...)
+
+	build := testkit.Command("go", append([]string{verb}, args...)...)
+	if slices.ContainsFunc(edits, func(e Edit) bool { return e.Module == Std }) {
+		goroot, err := linkedGoroot()
+		if err != nil {
+			return err
+		}
+
+		build.Env = append(os.Environ(), "GOROOT="+goroot)
+	}
+
+	return execute(build)
 }
 
-func command(name string, args ...string) error {
-	out, err := testkit.Command(name, args...).CombinedOutput()
+// execute runs a command. If that fails, the error includes its output.
+func execute(command *exec.Cmd) error {
+	out, err := command.CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("%s %s: %w\n%s", name, strings.Join(args, " "), err, out)
+		return fmt.Errorf("%s: %w\n%s", strings.Join(command.Args, " "), err, out)
 	}
 	return nil
 }
@@ -243,7 +276,7 @@ func (s sources) modfile(dir string, modules []string) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("copy module %s: %w", m, err)
 		}
-		if err := command("go", "mod", "edit", "-replace", m+"="+to, modfile); err != nil {
+		if err := execute(testkit.Command("go", "mod", "edit", "-replace", m+"="+to, modfile)); err != nil {
 			return "", err
 		}
 	}

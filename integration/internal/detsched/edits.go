@@ -1,10 +1,16 @@
 // Package detsched makes goroutine scheduling in a synctest bubble deterministic: given the same seed, a program built
 // with its edits does everything in the same order. The program must run with GOMAXPROCS=1 and without garbage
 // collection. Go guarantees no such order, so the edits patch the runtime of Go 1.26. They do not work with other
-// versions.
+// versions, so the Makefile pins the toolchain of the targets that use them.
 package detsched
 
-import "github.com/tenure-go/tenure/integration/internal/build"
+import (
+	"fmt"
+	"runtime"
+	"slices"
+
+	"github.com/tenure-go/tenure/integration/internal/build"
+)
 
 // SeedEnv is the environment variable that seeds a bubble's randomness. Its value may be any string.
 const SeedEnv = "TENURE_ORDER_SEED"
@@ -15,12 +21,21 @@ func Environment(seed string) []string {
 	return []string{"GOMAXPROCS=1", "GOGC=off", SeedEnv + "=" + seed}
 }
 
+// BuildTest is [build.Test] with the deterministic scheduler. It fails if this version of Go cannot be patched.
+func BuildTest(dir, pkg string, edits ...build.Edit) (string, error) {
+	if _, err := build.Apply(runtimeEdits()...); err != nil {
+		return "", fmt.Errorf("the deterministic scheduler needs Go 1.26, and cannot patch %s: use the make targets, or "+
+			"set GOTOOLCHAIN to the Makefile's SIMULATION_TOOLCHAIN: %w", runtime.Version(), err)
+	}
+
+	return build.Test(dir, pkg, slices.Concat(edits, runtimeEdits())...)
+}
+
 func edit(of, file, before, after string) build.Edit {
 	return build.Edit{Module: build.Std, Package: of, File: file, Old: before, New: after}
 }
 
-// Edits returns the edits of the runtime.
-func Edits() []build.Edit {
+func runtimeEdits() []build.Edit {
 	return []build.Edit{
 		{Package: "integration/internal/detsched", File: "built.go", Old: "Enabled = false", New: "Enabled = true"},
 
