@@ -14,6 +14,14 @@ SCENARIOS ?= 5000
 # How long a simulation may look for one defect.
 BUDGET ?= 60s
 
+# The deterministic scheduler patches Go's runtime, so a seed replays exactly only with one version of Go. The go command
+# downloads that version if another one is installed.
+SIMULATION_TOOLCHAIN := go1.26.8
+test-simulation simulate replay defects defects-simulated: export GOTOOLCHAIN := $(SIMULATION_TOOLCHAIN)
+
+# .ci/run replaces this by a command that also records which tests are skipped.
+GO_TEST ?= go test
+
 # Separate modules, which keep their dependencies away from users of the libraries.
 NESTED := integration/compare integration/servers/etcd35 integration/servers/etcd36 integration/servers/kine \
 	integration/deploy integration/typecheck examples/kafka
@@ -47,10 +55,10 @@ demo: ## Show a fleet on a temporary etcd while processes join, leave, crash and
 
 .PHONY: test
 test: ## Run the tests that need only Go (a few minutes)
-	go test ./...
+	$(GO_TEST) ./...
 
 # "make lint" runs go vet. The test cache does not notice changes to programs that tests build, hence -count 1.
-INTEGRATION_TEST := go test -tags integration -vet=off -count 1 -timeout 20m
+INTEGRATION_TEST := $(GO_TEST) -tags integration -vet=off -count 1 -timeout 20m
 
 # The race detector would only slow down docs, plan and schedule, which compute for seconds and start no goroutines.
 # The examples and the test tools are left out to save time.
@@ -60,7 +68,7 @@ test-race: ## Run the short tests under the race detector; needs a C compiler an
 	$(INTEGRATION_TEST) -race -short $$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$|/(examples|integration|testkit)/')
 
 # The packages in which the tag makes a difference. "make test" has already run all tests of the others.
-TAGGED = $(call packages,^//go:build .*integration|testkit\.(SkipUnless)?Integration)
+TAGGED = $(call packages,^//go:build .*integration|testkit\.(Integration|SkipUnlessIntegration|Trials))
 
 # ./balancer and ./integration run alone, because their tests use short leases on a real etcd. So does the simulation,
 # which keeps all CPUs busy. Tests build the programs that they need, but a first build would starve the others, so
@@ -71,8 +79,11 @@ test-integration: build ## Run the tests with the tag "integration"; needs Node 
 	$(INTEGRATION_TEST) -parallel 16 ./balancer
 	$(INTEGRATION_TEST) -parallel 5 -skip '^TestOtherEtcd' ./integration
 	$(INTEGRATION_TEST) -parallel 4 $(filter-out ./balancer/ ./integration/ ./integration/simulation/,$(TAGGED))
-	$(INTEGRATION_TEST) ./integration/simulation
 	cd integration/compare && $(INTEGRATION_TEST) ./...
+
+.PHONY: test-simulation
+test-simulation: ## Simulate 500 fixed scenarios with the deterministic scheduler, and check that they replay exactly
+	$(INTEGRATION_TEST) ./integration/simulation
 
 # This runs go vet too. In "make lint", that would compile much of Kubernetes and Prometheus.
 .PHONY: test-deploy
@@ -92,21 +103,21 @@ test-azure: ## Run the Event Hubs scenarios against the new, empty hub in TENURE
 
 .PHONY: test-sdks
 test-sdks: ## Test the Blob gateway with the SDKs for Java, Go, Python, JavaScript and Spring, and compare with Azurite (20 min); needs a JDK 17, Maven, Python 3.11 and Node 20
-	go test -tags integration,sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
+	$(GO_TEST) -tags integration,sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
 
 .PHONY: test-kafka
 test-kafka: ## Test examples/kafka on Apache Kafka, which Maven installs in bin/kafka (2 min); needs Java 17, Maven and Postgres
-	cd examples/kafka && go test -tags kafka -vet=off -count 1 -timeout 20m -parallel 4 ./...
+	cd examples/kafka && $(GO_TEST) -tags kafka -vet=off -count 1 -timeout 20m -parallel 4 ./...
 
 .PHONY: check
 check: lint vulnerabilities build-others ## Run the static checks
 
 .PHONY: ci
-ci: check test-race test-integration test-servers test-deploy ## Run what CI runs after `go test ./...` (about 45 min on two slow cores)
+ci: check test-race test-integration test-simulation test-servers test-deploy ## Run what CI runs after `go test ./...` (about 45 min on two slow cores)
 
 .PHONY: cluster
 cluster: ## Test deploy/ in a real Kubernetes (10 min); needs root on Debian. IPV6=1 uses only IPv6. With NEWEST=1 or without micromamba, Kubernetes is built from source (an hour)
-	integration/cluster/up.sh go test -count 1 -v -timeout 1h ./integration/cluster
+	integration/cluster/up.sh go test -tags integration -count 1 -v -timeout 1h ./integration/cluster
 
 # A larger heap saves the compiler and the linters a lot of garbage collection.
 lint test-servers: export GOGC := 300

@@ -14,20 +14,36 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  test:
+  make:
+    name: make ${{ matrix.target }}
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [actionlint, check, test, test-race, test-integration, test-simulation, test-servers, test-deploy]
     runs-on: ubuntu-24.04
     # .ci/run installs Debian packages. Ubuntu's chromium is a snap. The image has no micromamba, so the tests that
-    # need a Kubernetes API server are skipped.
+    # need a Kubernetes API server are skipped. The weekly workflow runs them.
     container:
       image: golang:1.26-trixie
       options: --init # reaps the processes that tests kill
-    timeout-minutes: 90
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # The binary takes its version from the tags.
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make actionlint
-      - run: .ci/run
-      - run: make test-servers test-deploy
+
+      # Each target has its own cache, because they compile the dependencies differently: plainly, with the race
+      # detector, or with a patched runtime. The Makefile has the versions of the tools.
+      - id: go
+        run: for name in GOVERSION GOCACHE GOMODCACHE; do echo "$name=$(go env "$name")"; done >>"$GITHUB_OUTPUT"
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ${{ steps.go.outputs.GOCACHE }}
+            ${{ steps.go.outputs.GOMODCACHE }}
+          key: ${{ matrix.target }}-${{ steps.go.outputs.GOVERSION }}-${{ hashFiles('**/go.sum', 'Makefile') }}
+          restore-keys: ${{ matrix.target }}-${{ steps.go.outputs.GOVERSION }}-
+
+      - run: .ci/run ${{ matrix.target }}

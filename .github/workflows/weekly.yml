@@ -1,0 +1,62 @@
+# The targets that are too slow for each change. They have no build cache, which GitHub would delete after seven days.
+name: Weekly
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    name: make ${{ matrix.target }}
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [defects, test-sdks, test-kafka, cluster, fuzz, simulate, test-deploy]
+        include:
+          - target: cluster
+            options: --privileged # It creates namespaces, and runs containers.
+    runs-on: ubuntu-24.04
+    # Debian 12 has the JDK 17 and the Python 3.11 that the SDKs are tested with.
+    container:
+      image: golang:1.26-bookworm
+      options: --init ${{ matrix.options }}
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The binary takes its version from the tags.
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2 # for Node 20 and Kubernetes
+        with:
+          init-shell: none
+      - run: .ci/run ${{ matrix.target }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.target }}
+          if-no-files-found: ignore
+          path: |
+            bin/simulation
+            bin/cluster/state/logs
+            **/testdata/fuzz
+            !bin/goroot-*/**
+
+  readme:
+    name: README with the newest Go
+    runs-on: ubuntu-24.04
+    container:
+      image: golang:latest
+      options: --init
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: go run ./cmd/tenure demo
+      - run: go test ./...
