@@ -58,7 +58,8 @@ func TestAuth_CredentialsLimitedToPrefix(t *testing.T) {
 // A restart of etcd invalidates all tokens, and verifying a password is slow. So each member authenticates only once
 // more, and not for each request that is rejected. No member may lose its lease or its partition.
 func TestAuth_MembersSurviveTokenInvalidation(t *testing.T) {
-	testkit.SkipUnderRace(t) // The race detector makes etcd too slow for its time limits.
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+	testkit.SkipUnderRace(t)         // The race detector makes etcd too slow for its time limits.
 	t.Parallel()
 	const members = 12
 

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -199,6 +200,8 @@ func TestGrace_LeaseExpiresWhileJoining(t *testing.T) {
 
 // The grace record belongs to the process that has the owner ID now. A former one must not replace or delete it.
 func TestGrace_IsNotChangedByReplacedMember(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
+
 	runReal(t, 4, func(t *testing.T, f *fleet) {
 		const grace = 2 * time.Second
 		proxy := faultproxy.New(t, etcdtest.Shared()[0])
@@ -227,6 +230,8 @@ func TestGrace_IsNotChangedByReplacedMember(t *testing.T) {
 
 // A renewal of the grace's lease that gets no response does not end the renewals.
 func TestGrace_SurvivesUnresponsiveEtcd(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
+
 	runReal(t, 4, func(t *testing.T, f *fleet) {
 		const graceSeconds = 18
 		proxy := faultproxy.New(t, etcdtest.Shared()[0])

@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -27,6 +28,7 @@ var errPanics = errors.New("the callback panics")
 
 // The table in the guide is the expected result. Each callback that it names fails twice, with each class of error.
 func TestErrors_MeanWhatTheGuideSays(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	permanent := tenure.Permanent(errBroken)

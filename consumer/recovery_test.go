@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -79,6 +80,7 @@ func (w *world) named(records *groups.Store) *int64 {
 }
 
 func TestBatch_GrowsAgainAfterOutage(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	for _, outage := range []time.Duration{2 * time.Second, 10 * time.Minute} {

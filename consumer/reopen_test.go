@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -272,6 +273,8 @@ func TestReopen_SilentOutageIsReported(t *testing.T) {
 
 // The events after the checkpoint have all expired, and no new one arrives. The reader is right to wait.
 func TestReopen_ReaderOfExpiredPartitionIsNotBlocked(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: at("a", 49).WithOffset("4900")})
 		w.start(likeHub(pages(), newTopic("a", 100, 99)), w.each(nil), options{})
@@ -283,6 +286,8 @@ func TestReopen_ReaderOfExpiredPartitionIsNotBlocked(t *testing.T) {
 
 // A proxy closes the connection of an idle partition every 10 minutes. Each reader has worked until then.
 func TestReopen_RareDisconnectsAreNoOutage(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+
 	simulate(t, func(t *testing.T, w *world) {
 		w.start(stream{open: func(context.Context, string, tenure.Position) (reader, error) {
 			return func(ctx context.Context, _ int) (page, error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
@@ -56,6 +57,7 @@ func (s *timetable) handledHealthy(e event) {
 
 // 200 webhooks arrive each second for 20 merchants. Every second one is for m0, whose server is down from 10 s on.
 func TestFailingKey_Webhooks(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	const s = time.Second
 	later := tenure.RetryAfter(s, errBroken)

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
@@ -90,6 +91,7 @@ func TestClaimOwnership_ReportsSecondOwnerID(t *testing.T) {
 // After a lost lease, the store reclaims a partition under a new ETag. Until its next round the SDK knows only the old
 // one, and must be able to relinquish with it.
 func TestClaimOwnership_RelinquishesAfterReclaim(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a")
 	owned := a.claim()
@@ -124,6 +126,7 @@ func TestClaimOwnership_RelinquishesAfterReclaimAndCheckpoint(t *testing.T) {
 // A Processor relinquishes only once, when it stops. If that fails and the store did nothing more, the partition would
 // stay owned for as long as the process runs.
 func TestClaimOwnership_FailedRelinquishIsReleasedLater(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
 	a := startProcessor(t, etcd.Endpoints(), "a")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
@@ -18,6 +19,7 @@ import (
 
 // A listing may start under one lease and return under the next. The Processor can still renew what it has listed.
 func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client := cluster.Client(t)

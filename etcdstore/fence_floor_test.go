@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
@@ -140,6 +141,7 @@ func TestFence_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
 
 // A reader outlives the lease of its process, but only while no other owner has claimed the partition.
 func TestFence_RejectsStaleReaderAfterLeaseLoss(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a")
 	b := startProcessor(t, etcdtest.Shared(), "b")

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -20,6 +21,7 @@ import (
 // etcd does not tell clients its request limits. If they are below the defaults, the store learns them from rejected
 // requests, and every kind of call still handles 1,000 partitions.
 func TestLimits_AdaptToServer(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	for _, limit := range []struct{ ops, bytes uint }{

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
@@ -19,6 +20,7 @@ import (
 // While etcd is out of space, claims and checkpoints wait instead of failing. The store warns about it, but not once
 // for each call.
 func TestStore_WritesWaitForSpace(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
 	client := etcd.Client(t)

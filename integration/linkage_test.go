@@ -44,6 +44,7 @@ func sourceHas(t *testing.T, folder string, texts ...string) bool {
 // Programs that import the libraries link etcd's client, but not the embedded server or the dependencies of the command
 // and the tests.
 func TestLinkage_LibrariesExcludeEtcdServer(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It runs the go command many times.
 	t.Parallel()
 	const module = "github.com/tenure-go/tenure"
 	deps := func(packages ...string) []string {

@@ -71,6 +71,7 @@ func TestKeeper_RenewsWithNamespacedClient(t *testing.T) {
 //
 //nolint:tparallel // The subtests use the same user, and the second one changes its permissions.
 func TestAuth_TermDependsOnPermissionNotOnToken(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 
 	const (
@@ -114,6 +115,7 @@ func TestAuth_TermDependsOnPermissionNotOnToken(t *testing.T) {
 // An authentication costs etcd more than thousands of renewals. Even without DialOptions, renewals reuse the client's
 // token for as long as it is valid.
 func TestAuth_RenewalsDoNotAuthenticate(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 
 	cluster := etcdtest.Start(t)
@@ -134,6 +136,7 @@ func TestAuth_RenewalsDoNotAuthenticate(t *testing.T) {
 
 // With DialOptions, renewals, watches and writes that need a token at the same time share one authentication.
 func TestAuth_ConcurrentRequestsAuthenticateOnce(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	// With etcd's default bcrypt cost, an authentication is so slow that all requests wait for it. The race detector
@@ -211,6 +214,7 @@ func TestAuth_RetriesWhenEtcdIsBusy(t *testing.T) {
 // An etcd node without a leader closes gRPC streams, but its tokens remain valid. A fleet that authenticated again
 // would load etcd just when it recovers.
 func TestAuth_LeaderLossDoesNotReauthenticate(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real elections.
 	t.Parallel()
 
 	cluster := etcdtest.StartCluster(t, 3)
@@ -237,6 +241,7 @@ func TestAuth_LeaderLossDoesNotReauthenticate(t *testing.T) {
 // Other requests wait while one of them authenticates. They must not wait for that request's response too, or one lost
 // response would cost the lease.
 func TestAuth_LostResponseBlocksNoOtherRequest(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 
 	cluster := etcdtest.Start(t)

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"google.golang.org/grpc"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 )
@@ -57,6 +58,7 @@ func TestRenewal_SucceedsOnBusyEtcd(t *testing.T) {
 // If one of a client's two connections goes silent, the lease is renewed over the other one. That includes a client
 // with a password, which renews without a keepalive stream.
 func TestRenewal_IsRetriedOnAnotherConnection(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 
 	withoutAuth := etcdtest.Start(t)

@@ -128,6 +128,7 @@ func TestKeeper_ReplacesLeaseAfterOutage(t *testing.T) {
 
 // While its NOSPACE alarm is raised, etcd renews leases but grants none.
 func TestKeeper_RenewsButCannotReplaceLeaseWithoutSpace(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 
 	const ttl = 6 * time.Second // long enough for etcd to be busy while it fills up

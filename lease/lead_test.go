@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
@@ -70,6 +71,7 @@ func TestLead_SurvivesOutages(t *testing.T) {
 // Once a candidate has been in the queue, its configuration is known to work. Rejected credentials are then likely to
 // be temporary, as during a rotation, and Lead keeps campaigning.
 func TestLead_SurvivesRejectedCredentials(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	const user = "labels" // and its role

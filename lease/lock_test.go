@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
@@ -264,6 +265,7 @@ func TestLock_DetectsReleaseWithoutWatchEvent(t *testing.T) {
 // etcd checks a watch stream's token whenever a watch starts. A waiter must see the release even if it starts watching
 // long after the client has authenticated.
 func TestLock_WaitOutlastsAuthToken(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.AuthTokenTTL = 1 })

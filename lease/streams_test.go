@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
@@ -22,6 +23,7 @@ import (
 // Each lock has a lease and a watch. If each had its own gRPC streams too, they would use up the connection's limit,
 // and no renewal could be confirmed.
 func TestStreams_MoreLocksThanStreamLimit(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 
 	const (

@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/health"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -142,6 +143,7 @@ func TestReadiness_RequiresAllMembers(t *testing.T) {
 }
 
 func TestLiveness_FailsForStuckMember(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	p := newProcess(t, nil)
 	healthy := p.member("healthy")

@@ -21,6 +21,7 @@ import (
 
 // "tenure top" reports that etcd is silent, instead of showing stale state as current.
 func TestTop_ReportsUnreachableEtcd(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	s := see(t)
 	etcd := faultproxy.New(t, strings.TrimPrefix(s.endpoints, "http://"))
@@ -38,6 +39,7 @@ func TestTop_ReportsUnreachableEtcd(t *testing.T) {
 
 // SIGTERM stops every command while etcd is silent or down, within the termination grace period in deploy/README.md.
 func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	const drainTimeout = 2 * time.Second
 	for name, lose := range map[string]func(*faultproxy.Proxy){
@@ -87,6 +89,7 @@ func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 }
 
 func TestMemberDrain_BlamesEtcdForTimeoutDuringOutage(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 1)
 	f.run("--owner-id", "a", "--", "sh", "-c", beater)
@@ -105,6 +108,7 @@ func TestMemberDrain_BlamesEtcdForTimeoutDuringOutage(t *testing.T) {
 
 // Commands that start while etcd is down log why they are waiting, are not ready, and continue when it is back.
 func TestCommands_WaitForEtcd(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 2)
 	etcd := faultproxy.New(t, strings.TrimPrefix(f.endpoints, "http://"))

@@ -61,6 +61,7 @@ func requireEnd(t *testing.T, f *fleet, drainTimeout time.Duration, ended chan e
 // The log and output of the first process, the group's planner, are never read. Others can still join, and the first
 // one can leave.
 func TestRun_BlockedOutputDoesNotStallPlanner(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 4)
 	first, ended := startUnread(t, f, "run", "--group", "orders/billing", "--partitions", "4", "--", "sh", "-c", beater)
@@ -76,6 +77,7 @@ func TestRun_BlockedOutputDoesNotStallPlanner(t *testing.T) {
 
 // A process whose events and log are never read still exits in time, and the next one prints all events.
 func TestConsume_ExitsWithBlockedOutput(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 1)
 	folder := t.TempDir()

@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/record/seqset"
@@ -194,6 +195,7 @@ func (s *seen) putRandomGroup(random *rand.Rand, name string, isJob bool) {
 
 // Each command changes random groups. Its own output restores them, and so does an earlier export.
 func TestUndo_RestoresRandomGroups(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	s := see(t)
 

@@ -24,6 +24,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -35,6 +36,7 @@ const marker = "CONFIDENTIAL"
 // Each group fails in a different way, with the marker in its error. A monitor with --public-errors shows it, and no
 // route of another monitor or of a member does.
 func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	s := startSurvey(t)
 	planted := errors.New("cannot charge " + marker)

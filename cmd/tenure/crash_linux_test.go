@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // A process that is killed and restarted with the same owner ID keeps its partitions, and does not wait for its old
@@ -49,6 +51,7 @@ func TestRun_RestartAfterCrashResumesImmediately(t *testing.T) {
 // A process counts as alive while it is paused, and even after its death while one of its workers runs. If a successor
 // revoked its lease then, two workers would run for the same partition (G2).
 func TestRun_NoTakeoverFromRunningWorkers(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	for name, signal := range map[string]syscall.Signal{"paused": syscall.SIGSTOP, "killed": syscall.SIGKILL} {

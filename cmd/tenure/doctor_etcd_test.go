@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -22,6 +23,7 @@ func examine(t *testing.T, etcd *etcdtest.Cluster, args ...string) map[string][]
 
 // By default, etcd never compacts. The doctor estimates how long the quota lasts, and leaves the history alone.
 func TestDoctor_ReportsMissingCompaction(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 16 << 20 })
 	idle := examine(t, etcd)["compaction"][0]
@@ -59,6 +61,7 @@ func TestDoctor_AcceptsAutoCompaction(t *testing.T) {
 
 // With an election timeout of 5 s, a TTL of 10 s does not outlast an election. Members then choose a longer one.
 func TestDoctor_ReportsLongElectionTimeout(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.TickMs, cfg.ElectionMs = 1000, 5000 })
 	short := examine(t, etcd, "--ttl", "10s")["elections"][0]
@@ -78,6 +81,7 @@ func TestDoctor_ReportsLongElectionTimeout(t *testing.T) {
 }
 
 func TestDoctor_AdvisesTTLForSingleNodeRestart(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	etcd := etcdtest.Start(t, etcdtest.Defaults)
 	found := examine(t, etcd)["restarts"][0]

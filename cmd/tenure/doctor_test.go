@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -32,6 +33,7 @@ func findings(t *testing.T, r result) map[string][]inspect.Finding {
 
 // A healthy fleet has only good findings.
 func TestDoctor_HealthyFleet(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 3)
 	f.run("--owner-id", "a", "--", "sh", "-c", beater)
@@ -59,6 +61,7 @@ func TestDoctor_HealthyFleet(t *testing.T) {
 
 // The doctor reports each kind of problem in a group.
 func TestDoctor_ReportsGroupProblems(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	s := see(t)
 	s.put("/tenure/v1/local/Orders/billing/checkpoint/0", `{"sequence_number":1}`)

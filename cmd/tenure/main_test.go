@@ -343,6 +343,7 @@ func TestCommands_BypassProxyForEtcd(t *testing.T) {
 // "tenure consume" logs why it cannot reach Event Hubs, and tries again. If the namespace does not exist, the command
 // fails.
 func TestConsume_ReportsUnreachableHub(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f, file := newFleet(t, 0), filepath.Join(t.TempDir(), "connection-string")
 	consume := func(from string) *runner {

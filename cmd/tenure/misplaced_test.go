@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/connect"
 )
 
@@ -34,6 +35,7 @@ func commandLine(of *cobra.Command, values map[string]string) []string {
 // No command reveals a secret that was passed instead of a file or an address, in any flag or variable. The error names
 // the setting that must be a file.
 func TestSecrets_NotShownWhenMisplaced(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	folder := t.TempDir()
 	_, err := transport.SelfCert(zap.NewNop(), folder, []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)

@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -167,6 +168,7 @@ func latestOf(resp *clientv3.GetResponse) int64 {
 
 // If pods keep their names, a rolling restart moves no partition.
 func TestRollout_StatefulSetMovesNoPartition(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	manifest := manifestArgs(t)
 	f := newFleet(t, 12)
@@ -191,6 +193,7 @@ func TestRollout_StatefulSetMovesNoPartition(t *testing.T) {
 
 // If pods get new names, a rolling restart moves each partition at most once per pod.
 func TestRollout_DeploymentBoundsMoves(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	manifest := slices.DeleteFunc(manifestArgs(t), func(arg string) bool { return strings.HasPrefix(arg, "--grace") })
 	f := newFleet(t, 12)
@@ -240,6 +243,7 @@ func (f *fleet) endAll(pods []pod) {
 // A rollout continues when the new pod is ready. A pod whose program always fails never becomes ready, not even after
 // a drain has moved its partitions back to the old pods.
 func TestRollout_FailingPodNeverBecomesReady(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	manifest := manifestArgs(t)
 	f := newFleet(t, 4)
@@ -257,6 +261,7 @@ func TestRollout_FailingPodNeverBecomesReady(t *testing.T) {
 
 // If workers always fail, all commands show the problem.
 func TestCommands_ShowFailingWorkers(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 2)
 	r := f.run("--", "sh", "-c", "exit 3")

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // checkScript returns a value for --check that runs a shell script.
@@ -38,6 +39,7 @@ func TestRunCheck_IsValidatedBeforeConnecting(t *testing.T) {
 }
 
 func TestRunCheck_FailingProcessGetsNoParts(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 2)
 
@@ -62,6 +64,7 @@ func TestRunCheck_FailingProcessGetsNoParts(t *testing.T) {
 }
 
 func TestRunCheck_DiesWithCommand(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	// A stopped command cannot kill the check itself, so the time limit is up to the guard.

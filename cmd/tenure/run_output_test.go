@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
@@ -64,6 +65,7 @@ func (f *fleet) storedNumber() int {
 }
 
 func TestRunOutput_JobWaitsForSlowReader(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 8)
 
@@ -76,6 +78,7 @@ func TestRunOutput_JobWaitsForSlowReader(t *testing.T) {
 }
 
 func TestRunOutput_WaitIsNotBlamedOnJobWorker(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 1)
 
@@ -92,6 +95,7 @@ func TestRunOutput_WaitIsNotBlamedOnJobWorker(t *testing.T) {
 }
 
 func TestRunOutput_WaitOnlySuspendsStallLimit(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 2)
 	stalled := regexp.MustCompile(`"partition": "0".*stall limit`)
@@ -110,6 +114,7 @@ func TestRunOutput_WaitOnlySuspendsStallLimit(t *testing.T) {
 }
 
 func TestRunOutput_ShutdownPrintsLinesBeforeCheckpoint(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 1)
 
@@ -140,6 +145,7 @@ func TestRunOutput_ShutdownWaitsForWorkerWithoutCheckpoints(t *testing.T) {
 }
 
 func TestRunOutput_FailsAfterDrainTimeout(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 1)
 
@@ -155,6 +161,7 @@ func TestRunOutput_FailsAfterDrainTimeout(t *testing.T) {
 }
 
 func TestRunOutput_BlockedPipeStopsNothingElse(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 2)
 	f.ttl = 6 * time.Second

@@ -155,6 +155,7 @@ func TestRun_WorkerExits(t *testing.T) {
 // A stream never ends, so a worker that exits with status 0 has failed. Only with --on-exit finish does that status
 // mean that its part is done.
 func TestRunJob_RequiresOnExitFinish(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	const worker = `echo "done after ${TENURE_WORKER_SEQUENCE_NUMBER-nothing}"; echo '{"sequence_number":9}' >&3`
@@ -283,6 +284,7 @@ func TestRun_ReportsPartitionMismatch(t *testing.T) {
 
 // --stall-limit restarts a worker that hangs, but not one that writes checkpoints.
 func TestRun_StallLimitRestartsHungWorker(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	// Worker 0 hangs. Worker 1 keeps writing the same checkpoint.

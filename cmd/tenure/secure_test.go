@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -82,6 +83,8 @@ func (s *secured) flags(user string) []string {
 // The documented permissions are enough for a fleet and its operators, on an etcd with TLS and authentication. A user
 // with another prefix cannot read or change the fleet's records.
 func TestCommands_WorkOnSecuredEtcd(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+
 	s := secure(t)
 	t.Setenv("TENURE_PASSWORD", password)
 	const checkEnvironment = `[ -z "$TENURE_PASSWORD" ] || exit 1; ` // Workers do not get the password.

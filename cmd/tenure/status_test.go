@@ -11,12 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 )
 
 // Without etcd, a process is not ready, but alive.
 func TestStatus_LiveButNotReadyWithoutEtcd(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFleet(t, 2)
 	f.ttl = runTTL

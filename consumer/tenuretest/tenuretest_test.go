@@ -20,9 +20,13 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/consumertest"
 	"github.com/tenure-go/tenure/consumer/tenuretest"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testkit.RaiseParallelism()
+	goleak.VerifyTestMain(m)
+}
 
 var group = tenure.NewGroup("orders", "billing")
 
@@ -71,6 +75,7 @@ func TestCrash_KeepsGrace(t *testing.T) {
 
 // Only the replica's own client is cut off. A program with another would shut down gracefully, and repeat nothing.
 func TestCrash_FailsIfReplicaUsesAnotherClient(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	failing := &failingTest{TB: t}
@@ -159,6 +164,7 @@ func TestWaitBalanced_ShowsGroupIfReplicaFails(t *testing.T) {
 }
 
 func TestWaitBalanced_TimesOut(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 
 	failing := &failingTest{TB: t}

@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/lease"
@@ -50,6 +51,7 @@ func TestConnect_UnsetVariablesStayZero(t *testing.T) {
 // A member of any kind that gets no options runs with what its deployment has set. An option overrides its variable,
 // and no other.
 func TestConnect_VariablesAreOptionDefaults(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	etcd := deployment().mustConnect(t)
 

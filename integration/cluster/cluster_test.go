@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package cluster tests the chart and the manifests in a real Kubernetes cluster. "make cluster" runs it.
 package cluster
 

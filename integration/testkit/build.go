@@ -24,9 +24,10 @@ func SkipUnderRace(tb testing.TB) {
 	}
 }
 
-// Trials returns how many of n random trials a test runs: all, or a quarter with -short.
+// Trials returns how many of n random trials a test runs: all with -tags integration, and a quarter by default or with
+// -short.
 func Trials(n int) int {
-	if testing.Short() {
+	if !Integration || testing.Short() {
 		return n / 4
 	}
 	return n

@@ -24,6 +24,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
@@ -239,6 +240,7 @@ func TestOpen_WaitRetriesUnlessRejected(t *testing.T) {
 }
 
 func TestOpen_ReportsLostQuorum(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real elections.
 	t.Parallel()
 	etcd := etcdtest.StartCluster(t, 3)
 	etcd.Node(0).Stop()
@@ -450,6 +452,7 @@ func TestOpen_ReloadsRotatedPassword(t *testing.T) {
 // The only configured endpoint stops. The other etcd nodes advertise their addresses, one of which belongs to another
 // cluster.
 func TestOpen_UsesAdvertisedEndpoints(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real elections.
 	t.Parallel()
 	foreign := etcdtest.Start(t).Node(0).Endpoint()
 	etcd := etcdtest.StartCluster(t, 3, func(cfg *embed.Config) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
@@ -193,6 +194,7 @@ func leftBehind(t *testing.T, client *clientv3.Client, key string, ttl int64) cl
 }
 
 func TestJoin_WaitsForDeadDuplicate(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -211,6 +213,7 @@ func TestJoin_WaitsForDeadDuplicate(t *testing.T) {
 // TestJoin_DoesNotMistakeElectionForRenewal makes etcd reset a dead process's lease to its full TTL, as every new
 // leader does, while another process waits for it to expire.
 func TestJoin_DoesNotMistakeElectionForRenewal(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real elections.
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	client := cluster.Client(t, network.FastReconnect)

@@ -13,12 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 var (
-	histories = flag.Uint64("histories", 3000, "number of random histories")
+	histories = flag.Int("histories", 3000, "number of random histories; a quarter of them without -tags integration")
 	seed      = flag.Uint64("seed", uint64(time.Now().UnixNano()%1_000_000), "of the first history")
 )
 
@@ -32,7 +33,7 @@ var (
 // handled without a checkpoint.
 func TestScheduler_RandomHistories(t *testing.T) {
 	t.Parallel()
-	for s := range *histories {
+	for s := range uint64(testkit.Trials(*histories)) { //nolint:gosec // It is positive.
 		if wrong, tale := play(*seed + s); wrong != "" {
 			t.Fatalf("-seed %d:\n%s\n%s", *seed+s, strings.Join(tale, "\n"), wrong)
 		}

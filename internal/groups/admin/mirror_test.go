@@ -271,6 +271,7 @@ func TestMirror_RecoversFromCompaction(t *testing.T) {
 // TestMirror_LeavesNodeWithoutLeader leaves a mirror on an etcd node that has lost its quorum. The mirror must not stay
 // there forever while the other nodes make progress.
 func TestMirror_LeavesNodeWithoutLeader(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real elections.
 	t.Parallel()
 	random := harness.Random(t)
 	cluster := etcdtest.StartCluster(t, 3)

@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/consumertest"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // folder is a directory of files, and its stream.
@@ -58,6 +59,7 @@ func (f *folder) readAll(after tenure.Position) (texts []string, end tenure.Posi
 }
 
 func TestFiles_FollowsStreamContract(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	f := newFolder(t)
 

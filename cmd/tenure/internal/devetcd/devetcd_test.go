@@ -226,6 +226,7 @@ func TestServer_ExitsWhenUnusedAndKeepsData(t *testing.T) {
 }
 
 func TestOpen_RestartsKilledServer(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	dir := newFolder(t)
 	session := mustOpen(t, dir, time.Second)
@@ -263,6 +264,7 @@ func TestOpen_RestartsKilledServer(t *testing.T) {
 }
 
 func TestOpen_DuringServerShutdown(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It restarts etcd many times.
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	if given, err := strconv.ParseUint(os.Getenv("TENURE_SEED"), 10, 64); err == nil {

@@ -61,6 +61,7 @@ reports.close()`},
 
 // A worker that does more than read its responses gets all of them.
 func TestDescriptors_NoEarlyEOF(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; read line <&4
 		echo "$line"; sleep 1.5; done`)

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 func TestHandle_WorkerEnvironment(t *testing.T) {
@@ -265,6 +266,8 @@ func TestDescriptors_ResponsesMayStayUnread(t *testing.T) {
 }
 
 func TestHandle_WorkerRunsOnlyWhileLeaseIsTrusted(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
+
 	p := newFakePartition("0")
 	p.trust = time.Millisecond
 	w := runScript(t, p, `sleep 1000`)

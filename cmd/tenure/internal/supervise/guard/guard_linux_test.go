@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -68,6 +69,8 @@ func TestGuard_ResumesWhenSupervisorDies(t *testing.T) {
 // A program that hangs while it is loaded does not delay the deadlines of other workers. The test blocks the load with
 // a file lease, which blocks open like a disk that does not respond.
 func TestDeadline_NotDelayedByBlockedExec(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
+
 	path, slow := filepath.Join(t.TempDir(), "program"), filepath.Join(t.TempDir(), "slow")
 	require.NoError(t, os.Symlink("/bin/sh", path))
 	g := newGuard(path, "sh", "-c", `eval "$SCRIPT"`)
@@ -128,6 +131,7 @@ func TestGuard_AbandonsUnreapableWorker(t *testing.T) {
 
 // If a killed worker does not exit, a dead supervisor counts as alive until its lease has expired.
 func TestGuard_HoldsLockWhileKilledWorkerRemains(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
 	cmd, p, deadline := supervise(t, killTimeout+2*soon, "", "echo ready >&3; "+leaveZombie+"read line <&4")
 	p.awaitDaemon()
