@@ -104,8 +104,9 @@ func processes() (pids []int) {
 	return pids
 }
 
-// killStarting kills the child that is between fork and exec. The exec may never finish if the disk hangs.
-func killStarting() {
+// killStarting kills the child that is between fork and exec, and reports whether there is one. The exec may never
+// finish if the disk hangs.
+func killStarting() (found bool) {
 	for _, pid := range processes() {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {
@@ -119,8 +120,11 @@ func killStarting() {
 		if _, err := fmt.Sscan(string(rest), &state, &parent); err == nil && parent == os.Getpid() {
 			// It is our child and we have not reaped it, so the PID is still its own.
 			_ = unix.Kill(pid, unix.SIGKILL)
+			found = true
 		}
 	}
+
+	return found
 }
 
 // killWithGuard makes the kernel kill a process group when this process dies or calls release.

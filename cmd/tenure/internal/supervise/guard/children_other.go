@@ -56,7 +56,8 @@ func occupiedGroups(func(pid, group int) bool) (occupied func(group int) bool) {
 	return func(group int) bool { return unix.Kill(-group, 0) == nil }
 }
 
-func killStarting() {}
+// killStarting cannot look for a child between fork and exec, so it assumes that there is one.
+func killStarting() (found bool) { return true }
 
 func killWithGuard(int) (release func(), err error) { return func() {}, nil }
 

@@ -142,3 +142,20 @@ func TestGuard_HoldsLockWhileKilledWorkerRemains(t *testing.T) {
 	require.Eventually(t, func() bool { return identity.IsDead(p.lock) }, testTimeout, time.Millisecond)
 	require.GreaterOrEqual(t, Now(), deadline)
 }
+
+// A worker whose PID the guard does not know yet cannot be killed, and must not be reported as ended.
+//
+// The guard is in this process, and reaps any of its children. So no other test may run concurrently.
+func TestReport_NoEndBeforeStartingWorkerIsKilled(t *testing.T) {
+	ours, theirs := linkEnds(t)
+	w := &worker{id: 1, phase: phaseStarting}
+	g := &guard{link: newLink(theirs, nil), starter: &starter{busy: true}, workers: map[int]*worker{w.id: w}}
+
+	// The order to kill finds no child between fork and exec. Then the guard has no CPU until killTimeout has passed.
+	g.kill(w)
+	g.setDeadline(w, Now())
+	g.killExpired()
+
+	// It keeps waiting for the starter.
+	require.Empty(t, reportsOf(t, g, ours))
+}

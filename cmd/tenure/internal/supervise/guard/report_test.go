@@ -73,14 +73,21 @@ func TestReport_HasExitStatusAfterGuardWasStalled(t *testing.T) {
 	g.setDeadline(w, Now())
 	g.killExpired()
 
-	g.reporting.Wait()
-	require.NoError(t, theirs.CloseWrite())
-
-	var reports []message
-	receive(ours, func(m message) { reports = append(reports, m) })
+	reports := reportsOf(t, g, ours)
 	require.Len(t, reports, 1)
 	require.Empty(t, reports[0].Text)
 	require.Equal(t, int(unix.SIGKILL), reports[0].Number)
+}
+
+// reportsOf closes a guard's end of the link, and returns what it has reported.
+func reportsOf(t *testing.T, g *guard, ours *net.UnixConn) (reports []message) {
+	t.Helper()
+
+	g.reporting.Wait()
+	require.NoError(t, g.link.conn.CloseWrite())
+	receive(ours, func(m message) { reports = append(reports, m) })
+
+	return reports
 }
 
 // linkEnds returns the supervisor's and the guard's end of a link.
