@@ -65,23 +65,12 @@ func TestDatabase_PgBouncer(t *testing.T) {
 		w.exec(Schema)
 		withDefaults := pgtest.URL(pgtest.PgBouncer(t, w.server), w.name)
 
-		url := withDefaults
-		refusal := w.tryOpen(withDefaults)
-		if refusal != nil {
-			url += "&default_query_exec_mode=exec"
-		}
+		url := withDefaults + "&default_query_exec_mode=exec"
+		require.ErrorContains(t, w.tryOpen(withDefaults), advice)
 
-		t.Run("refusal", func(t *testing.T) {
-			if refusal == nil {
-				t.Skip("this PgBouncer keeps prepared statements, as 1.24 and later do, and needs no setting")
-			}
-
-			require.ErrorContains(t, refusal, advice)
-
-			// A second start must fail too, although a server connection still has the first one's prepared statements.
-			swapConnections(t, url)
-			require.ErrorContains(t, w.tryOpen(withDefaults), advice)
-		})
+		// A second start must fail too, although a server connection still has the first one's prepared statements.
+		swapConnections(t, url)
+		require.ErrorContains(t, w.tryOpen(withDefaults), advice)
 
 		// Three processes in turn start at the first event, and each adds 100.
 		for i, name := range []string{"a", "b", "c"} {

@@ -10,8 +10,8 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
-// PgBouncer starts PgBouncer in front of a server, in transaction pooling mode, and returns its host and port. It fails
-// the test if PgBouncer is not installed.
+// PgBouncer starts PgBouncer in front of a server, in transaction pooling mode, and returns its host and port. It keeps
+// no prepared statements, whatever its version. The test fails if it is not installed.
 func PgBouncer(tb testing.TB, s *Server) (addr string) {
 	tb.Helper()
 	program, err := exec.LookPath("pgbouncer")
@@ -35,7 +35,8 @@ unix_socket_dir =
 auth_type = any
 pool_mode = transaction
 default_pool_size = 8
-`, s.port, port))
+%s
+`, s.port, port, withoutPreparedStatements(tb, program)))
 	if err != nil {
 		tb.Fatalf("pgtest: %v", err)
 	}
@@ -54,4 +55,25 @@ default_pool_size = 8
 		tb.Fatalf("pgtest: %v", err)
 	}
 	return net.JoinHostPort("127.0.0.1", port)
+}
+
+// withoutPreparedStatements returns the setting that keeps PgBouncer from tracking prepared statements. It does that by
+// default since 1.24. Before 1.21 it cannot, and has no such setting.
+func withoutPreparedStatements(tb testing.TB, program string) string {
+	tb.Helper()
+
+	var minor int
+	version, err := testkit.Command(program, "--version").Output()
+	if err == nil {
+		_, err = fmt.Sscanf(string(version), "PgBouncer 1.%d", &minor)
+	}
+	if err != nil {
+		tb.Fatalf("pgtest: the version of PgBouncer is %q, want 1.x: %v", version, err)
+	}
+
+	if minor < 21 {
+		return ""
+	}
+
+	return "max_prepared_statements = 0"
 }
