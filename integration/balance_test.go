@@ -269,8 +269,14 @@ func TestGroup_SurvivesLeaderIsolationDuringMoves(t *testing.T) {
 	// The rebalance completes.
 	group.awaitShared("a", "b", "c", "d")
 
-	// Lost leases may have repeated events, but no guarantee was violated.
+	// A member with a steady lease replaces them all, and writes the last checkpoints.
+	group.config.TTL = steadyTTL
+	group.start("e")
 	group.leave("a", "b", "c", "d")
+	group.awaitAhead("e")
+	group.leave("e")
+
+	// Lost leases may have repeated events, but no guarantee was violated.
 	stats := group.requireGuarantees()
 	require.Zero(t, stats.NotCheckpointed, "events without a checkpoint")
 
@@ -308,6 +314,27 @@ func (c *processGroup) awaitDrain(name string, after time.Duration) {
 		return slices.ContainsFunc(c.reports[name], func(r member.Report) bool {
 			return r.Kind == member.Draining && r.At > after
 		})
+	})
+}
+
+// awaitAhead waits until a member has handled, in each partition, a later event than any member has handled so far.
+func (c *processGroup) awaitAhead(name string) {
+	c.t.Helper()
+
+	behind := make(map[string]int64) // the event to pass, by partition
+	for other := range c.members {
+		for _, event := range c.reportsOf(other, member.Handled) {
+			behind[event.Partition] = max(behind[event.Partition], event.Sequence)
+		}
+	}
+
+	c.await(name+" is ahead", func() bool {
+		for _, r := range recent(c.reports[name]) {
+			if r.Kind == member.Handled && r.Sequence > behind[r.Partition] {
+				delete(behind, r.Partition)
+			}
+		}
+		return len(behind) == 0
 	})
 }
 
