@@ -28,7 +28,7 @@ func SkipUnderRace(tb testing.TB) {
 // -short.
 func Trials(n int) int {
 	if !Integration || testing.Short() {
-		return n / 4
+		return max(1, n/4)
 	}
 	return n
 }
