@@ -322,9 +322,10 @@ func supervisor(args []string) {
 	if _, err := fmt.Fprintln(three, int64(deadline), lock.Name()); err != nil {
 		panic(err)
 	}
-	p, err := g.Start([]string{"SCRIPT=" + args[2]}, [...]*os.File{os.Stderr, os.Stderr, three, os.NewFile(4, "four")},
+	four := os.NewFile(4, "four")
+	p, err := g.Start([]string{"SCRIPT=" + args[2]}, [...]*os.File{os.Stderr, os.Stderr, three, four},
 		func() time.Duration { return deadline - Now() })
-	if err := errors.Join(err, unix.Close(3), unix.Close(4)); err != nil {
+	if err := errors.Join(err, three.Close(), four.Close(), os.Stdout.Close()); err != nil {
 		panic(err)
 	}
 	if _, err := bufio.NewReader(os.Stdin).ReadString('\n'); err != nil {
@@ -345,10 +346,18 @@ func supervise(t *testing.T, length time.Duration, order, script string) (*exec.
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	require.NoError(t, three.Close())
 	require.NoError(t, four.Close())
+
+	// If a test stopped the supervisor before it has closed its copy of descriptor 3, the script would never seem to end.
+	// It closes its standard output after that.
+	_, err = io.ReadAll(stdout)
+	require.NoError(t, err)
+
 	p := &program{t: t, output: bufio.NewReader(output), input: input}
 	line, err := p.output.ReadString('\n')
 	require.NoError(t, err)
