@@ -81,7 +81,10 @@ func InBin(name string, build func(root, binary string) error) (string, error) {
 // binary in dir.
 func Test(dir, pkg string, edits ...Edit) (string, error) {
 	binary := filepath.Join(dir, path.Base(pkg)+".test")
-	err := run(dir, edits, "test", "-c", "-vet=off", "-tags", "integration", "-o", binary, module+pkg)
+
+	// "make defects" builds hundreds of these, and no debugger reads them. Stack traces do not need DWARF.
+	err := run(dir, edits, "test", "-c", "-vet=off", "-gcflags=-dwarf=false", "-ldflags=-s", "-tags", "integration",
+		"-o", binary, module+pkg)
 	if err != nil {
 		return "", fmt.Errorf("build the tests of %s: %w", pkg, err)
 	}
