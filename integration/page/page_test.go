@@ -147,6 +147,10 @@ func start(t *testing.T, partitions int) (f *fakeGroup, b *browserPage, etcd *et
 // The page shows a move within 200 ms of its commit. The fastest of ten attempts counts, because a busy machine slows
 // the others down.
 func TestPage_ShowsMovesPromptly(t *testing.T) {
+	testkit.Within(t, 200*time.Millisecond, fastestOfTenMoves)
+}
+
+func fastestOfTenMoves(t *testing.T) time.Duration {
 	f, b, _, _ := start(t, 8)
 	b.Run(`location.hash = "#/`+group+`"`, nil)
 	b.Shows("#partitions", "billing-3")
@@ -161,8 +165,9 @@ func TestPage_ShowsMovesPromptly(t *testing.T) {
 		fastest = min(fastest, time.Duration(seen-committed)*time.Millisecond)
 	}
 	t.Logf("a move was shown after %v", fastest)
-	require.Less(t, fastest, 200*time.Millisecond)
 	b.Shows("#changes", "partition 5 mover-8 → mover-9: to balance")
+
+	return fastest
 }
 
 // The page shows the planner, and the partitions that are moving.
