@@ -36,7 +36,7 @@ func All() []Defect {
 		}, Finder{"lease", "TestTrust_NeverOutlivesLease"}},
 		{"Trust has no margin for clocks that run at different rates", []build.Edit{
 			edit("lease", "term.go", `return sent + t.ttl - t.margin`, `return sent + t.ttl`),
-		}, simulation},
+		}, Finder{"lease", "TestTrust_IsDatedFromSendOfRenewal"}},
 		{"Renewals are not confirmed by a linearizable read", []build.Edit{
 			edit("lease", "renew.go", `	minRevision, _ := k.cluster.latest()
 	read, err`, `	if err == nil {
