@@ -242,7 +242,7 @@ replay: ## Print the trace of SCENARIO, which is a file or a seed. LOGS=1 adds t
 		-scenario '$(SCENARIO)' $(if $(LOGS),-logs)
 
 .PHONY: defects
-defects: ## Insert each seeded defect, and check that a test finds it (20 min on two cores); needs Postgres and PgBouncer
+defects: ## Insert each seeded defect, and check that a test finds it (20 to 40 min on two cores); needs Postgres and PgBouncer
 	TENURE_DEFECTS=$(BUDGET) go test -tags integration -v -count 1 -timeout 2h -parallel 2 -skip FoundBySimulation ./integration/defects
 
 .PHONY: defects-simulated
