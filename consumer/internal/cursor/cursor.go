@@ -7,6 +7,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+
+	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+	jsonv1 "github.com/go-json-experiment/json/v1"
 )
 
 // maxBytes limits an encoded cursor, which is written after each step.
@@ -20,13 +24,30 @@ func Encode[C any](cursor *C) (string, error) {
 		return "", fmt.Errorf("encode the cursor: %w", err)
 	case len(text) > maxBytes:
 		return "", fmt.Errorf("the cursor has %d bytes as JSON, want at most %d", len(text), maxBytes)
-	case bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)):
-		// Marshal silently replaces invalid UTF-8 with this escape, whereas it writes a real U+FFFD unescaped. Escaped
-		// backslashes are removed first, because a valid string may contain these six characters.
+	case hasInvalidUTF8(cursor, text):
 		return "", fmt.Errorf("the cursor %.200s has a string that is not valid UTF-8: use []byte for binary keys", text)
 	}
 
 	return string(text), nil
+}
+
+// hasInvalidUTF8 reports whether json.Marshal has silently replaced invalid UTF-8 by U+FFFD, in encoding cursor as
+// text.
+func hasInvalidUTF8(cursor any, text []byte) bool {
+	// Go 1.26 escapes the replacement, but not a real U+FFFD. Escaped backslashes are removed first, because a valid
+	// string may contain these six characters.
+	if bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
+		return true
+	}
+
+	if !bytes.Contains(text, []byte("\ufffd")) {
+		return false
+	}
+
+	// Go 1.27 escapes neither, so only a strict encoder can tell them apart. It cannot see a replacement that the
+	// cursor's own MarshalJSON has made.
+	_, err := jsonv2.Marshal(cursor, jsonv1.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
+	return err != nil
 }
 
 // Decode is the inverse of [Encode]. It returns the zero value if text is empty. It rejects unknown fields, because
