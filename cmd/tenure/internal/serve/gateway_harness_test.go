@@ -82,6 +82,10 @@ func realFleet(t *testing.T) *fleet {
 func simulate(t *testing.T, test func(*fleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
+		// Since Go 1.27, net/http lingers for 500 ms before it closes a connection with an unread request. The bubble must
+		// outlast that.
+		t.Cleanup(func() { pass(time.Second) })
+
 		etcd := etcdsim.New(t, 1)
 		direct, _ := etcd.Client()
 		f := newFleet(t.Context(), t, direct)
