@@ -263,7 +263,7 @@ func (s *groupScope) resolve(
 		owners = ownedByMembers(s.mirror.Snapshot())
 	}
 
-	stream, err := s.openStream(s.ctx, source, s.group, owners)
+	stream, err := s.openStream(source, owners)
 	remedy := "--source eventhubs"
 	if stream != nil {
 		defer closeStream(stream)

@@ -232,7 +232,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number in each checkpoint; nothing was written", Err: err,
 			Do: advice.Run("Workers must report both sequence_number and offset. Delete these checkpoints, or set each:",
-				"tenure checkpoint reset", s.group.String(), "PARTITION").With("--to", "POSITION", "--source", "eventhubs"),
+				"tenure checkpoint reset", s.called, "PARTITION").With("--to", "POSITION", "--source", "eventhubs"),
 		}
 	}
 

@@ -65,6 +65,11 @@ type groupScope struct {
 	group  tenure.Group
 	called string // the group's name on the command line
 
+	// trustedNamespace is the namespace on the command line. If find completes a short name, the group's namespace is
+	// whatever a client of etcd has written, and gets no credentials. For the same reason, advice that contains --source
+	// names the group as it was called.
+	trustedNamespace string
+
 	// Set by follow.
 	bounded context.Context // for etcd requests; expires after readLimit
 	mirror  *admin.Mirror
@@ -114,7 +119,7 @@ func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupSco
 	}
 
 	return a.withReader(ctx, func(store *groups.Store) error {
-		scope := &groupScope{app: a, ctx: ctx, store: store, group: group, called: text}
+		scope := &groupScope{app: a, ctx: ctx, store: store, group: group, called: text, trustedNamespace: group.Namespace}
 		return scope.follow(work)
 	})
 }

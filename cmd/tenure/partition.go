@@ -50,7 +50,7 @@ func (a *app) partitionListCommand() *cobra.Command {
 }
 
 func (v *view) partitions(source *consume.Flags) error {
-	stream, err := v.openStream(v.ctx, source, v.snapshot.Group, nil)
+	stream, err := v.openStream(source, nil)
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,8 @@ func (a *app) peekCommand() *cobra.Command {
 
 func (a *app) peek(ctx context.Context, f peekFlags) error {
 	stream, err := f.source.Open(consume.Request{
-		Group: f.group, OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.lookup.get, Log: a.log,
+		Group: f.group, TrustedNamespace: f.group.Namespace,
+		OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.lookup.get, Log: a.log,
 	})
 	if err != nil {
 		return err

@@ -41,19 +41,21 @@ func eachPartition(ctx context.Context, ids []string, do func(ctx context.Contex
 
 // openStream opens the stream selected by --source, to read lags or positions. It returns nil without --source. For
 // owners, see [consume.Request].
-func (a *app) openStream( //nolint:ireturn // --source selects the type.
-	ctx context.Context, f *consume.Flags, group tenure.Group, owners map[string]tenure.Ownership,
+func (s *groupScope) openStream( //nolint:ireturn // --source selects the type.
+	f *consume.Flags, owners map[string]tenure.Ownership,
 ) (consume.Stream, error) {
 	if !f.Given() {
 		return nil, nil //nolint:nilnil // The stream is optional.
 	}
 
-	stream, err := f.Open(consume.Request{Group: group, Owners: owners, Lookup: a.lookup.get, Log: a.log})
+	stream, err := f.Open(consume.Request{
+		Group: s.group, TrustedNamespace: s.trustedNamespace, Owners: owners, Lookup: s.lookup.get, Log: s.log,
+	})
 	if err != nil {
 		return nil, err
 	}
 
-	if err := stream.Check(ctx); err != nil {
+	if err := stream.Check(s.ctx); err != nil {
 		closeStream(stream)
 		return nil, err
 	}

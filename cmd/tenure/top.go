@@ -75,7 +75,7 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State, Connection: a.connection(),
 		}
 
-		stream, err := a.openStream(ctx, source, s.group, nil)
+		stream, err := s.openStream(source, nil)
 		if err != nil {
 			return err
 		}
@@ -97,16 +97,20 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 		return unlessEnded(ctx, top.Run(ctx, config))
 	}
 
-	if len(args) == 0 {
-		group, err := a.onlyGroup(ctx)
-		if group == "" || err != nil {
-			return err
-		}
-
-		args = []string{group}
+	if len(args) > 0 {
+		return a.withGroup(ctx, args[0], show)
 	}
 
-	return a.withGroup(ctx, args[0], show)
+	group, err := a.onlyGroup(ctx)
+	if group == "" || err != nil {
+		return err
+	}
+
+	return a.withGroup(ctx, group, func(s *groupScope) error {
+		// The whole name is from etcd.
+		s.trustedNamespace = ""
+		return show(s)
+	})
 }
 
 // onlyGroup returns the only group. If there are several, it lists them, and returns "".

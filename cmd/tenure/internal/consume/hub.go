@@ -39,6 +39,7 @@ func openHub(file string, r Request) (*Client, error) {
 		return nil, err
 	}
 
+	credentials.TrustedNamespace = r.TrustedNamespace
 	if r.Group.Namespace == tenure.NewGroup("", "").Namespace {
 		// GROUP was given without a namespace.
 		r.Group.Namespace = ""

@@ -4,8 +4,10 @@ package hubconn
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
@@ -37,7 +39,17 @@ type Credentials struct {
 	// File is the path that the connection string was read from, or empty. Clients reload it when Event Hubs rejects the
 	// connection string.
 	File string
+
+	// TrustedNamespace is a namespace that the operator has named, or empty. It is the only host outside Azure's domains
+	// that receives a token of the Azure identity. Never set it from a record or a request.
+	TrustedNamespace string
 }
+
+// ErrUntrustedHost means that a namespace is outside Azure's domains, and that the operator has not named it.
+var ErrUntrustedHost = errors.New("it is not an Event Hubs namespace, and must not receive an Azure identity token")
+
+// azure matches the namespaces of Azure's clouds.
+var azure = regexp.MustCompile(`^[a-zA-Z0-9-]+\.servicebus\.(windows\.net|usgovcloudapi\.net|chinacloudapi\.cn)$`)
 
 // FindCredentials reads the connection string from file or, if file is empty, from the environment. A missing
 // connection string is not an error.
@@ -95,20 +107,27 @@ func (c Credentials) Open(group tenure.Group, ownerID string, authFailures *auth
 func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 	options := &azeventhubs.ConsumerClientOptions{ApplicationID: "tenure", InstanceID: ownerID}
 	if c.ConnectionString == "" {
-		return openWithIdentity(group, options)
+		return c.openWithIdentity(group, options)
 	}
 
 	return c.openWithConnectionString(group, options)
 }
 
 // openWithIdentity returns a client that uses the environment's Azure identity.
-func openWithIdentity(group tenure.Group, options *azeventhubs.ConsumerClientOptions) (*Client, error) {
+func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.ConsumerClientOptions) (*Client, error) {
 	namespace := group.Namespace
 	switch {
 	case namespace == "":
 		return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
 			"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
 			"name the group as NAMESPACE/HUB/GROUP. The command cannot read other brokers, such as Kafka.")
+	case namespace != c.TrustedNamespace && !azure.MatchString(namespace):
+		// Any pod of a fleet can create a group whose namespace is its own host. With the token, that host could read
+		// every event hub that the operator can.
+		return nil, &problem.Error{
+			Kind: problem.Usage, What: fmt.Sprintf("the group's namespace is %q", namespace), Err: ErrUntrustedHost,
+			Do: advice.Text("If you trust that host, name the group in full, as NAMESPACE/HUB/GROUP."),
+		}
 	case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
 		return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
 			"Write it in full, such as NAME.servicebus.windows.net.")

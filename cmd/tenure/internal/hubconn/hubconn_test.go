@@ -53,7 +53,8 @@ func TestOpen_ChecksCredentialsAgainstGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, err := Credentials{ConnectionString: test.connectionString}.Open(test.group, "", nil)
+			credentials := Credentials{ConnectionString: test.connectionString, TrustedNamespace: test.group.Namespace}
+			_, err := credentials.Open(test.group, "", nil)
 			require.ErrorContains(t, err, test.words)
 			require.Equal(t, problem.Usage, problem.KindOf(err))
 			require.NotContains(t, err.Error(), secret)
@@ -77,6 +78,19 @@ func TestOpen_ChecksCredentialsAgainstGroup(t *testing.T) {
 			require.Equal(t, "me", client.InstanceID())
 		})
 	}
+}
+
+func TestOpen_KeepsIdentityFromUnnamedHosts(t *testing.T) {
+	t.Parallel()
+
+	credentials := Credentials{TrustedNamespace: "hubs.example.com"}
+
+	client, err := credentials.Open(hubGroup("hubs.example.com", "orders"), "", nil)
+	require.NoError(t, err)
+	require.NoError(t, client.Close(t.Context()))
+
+	_, err = credentials.Open(hubGroup("other.example.com", "orders"), "", nil)
+	require.ErrorIs(t, err, ErrUntrustedHost)
 }
 
 func hubGroup(namespace, hub string) tenure.Group {

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/tenure-go/tenure"
@@ -36,9 +35,6 @@ func (s Secrets) Any() bool { return s.Folder != "" || s.Hub.ConnectionString !=
 
 var errNoConnectionString = errors.New("there is no connection string")
 
-// errNotAzure means that a namespace without a connection string is outside Azure's domains.
-var errNotAzure = errors.New("not an Event Hubs namespace")
-
 // Open implements [Credentials].
 //
 //nolint:ireturn // The interface requires it.
@@ -57,15 +53,17 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 		}
 	}
 
-	switch {
-	case !s.Identity:
+	if !s.Identity {
 		return nil, fmt.Errorf("%w for event hub %s in %s: see tenure monitor --help", errNoConnectionString,
 			group.Stream, group.Namespace)
-	case !azure.MatchString(strings.ToLower(group.Namespace)):
-		return nil, fmt.Errorf("%s is %w, and must not receive an Azure identity token", group.Namespace, errNotAzure)
 	}
 
+	// All names come from records and requests, so none is trusted, and the advice to name the host does not apply.
 	client, err := hubconn.Credentials{}.Open(group, "", s.AuthFailures)
+	if errors.Is(err, hubconn.ErrUntrustedHost) {
+		return nil, fmt.Errorf("%s: %w", group.Namespace, hubconn.ErrUntrustedHost)
+	}
+
 	if err != nil {
 		// Returning client would put a nil pointer into the interface.
 		return nil, err
@@ -107,7 +105,3 @@ func (s Secrets) hubs() ([]hubconn.Credentials, error) {
 
 	return all, nil
 }
-
-// azure matches Azure's namespaces. Without this check, anyone who can write a group name to etcd or connect to the
-// monitor could obtain a token for the identity.
-var azure = regexp.MustCompile(`^[a-z0-9-]+\.servicebus\.(windows\.net|usgovcloudapi\.net|chinacloudapi\.cn)$`)

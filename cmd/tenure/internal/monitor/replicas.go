@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
@@ -101,7 +102,7 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 	}
 
 	ends, err := p.Hubs.Ends(ctx, s.group)
-	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, errNotAzure)
+	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, hubconn.ErrUntrustedHost)
 	switch {
 	case lacksCredentials && s.load == 0:
 		// The hub cannot be queried, or the namespace names something else, such as a Kafka cluster. Fall back to the lags
