@@ -76,7 +76,6 @@ func (a *app) monitorCommand() *cobra.Command {
 }
 
 func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag string) bool) (err error) {
-	f.secrets.AuthFailures = &a.authFailures
 	if f.secrets.Hub, err = hubconn.FindCredentials("", a.lookup.get, a.log); err != nil {
 		return err
 	}
@@ -126,7 +125,7 @@ func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.
 		stopQuota = background.Start(ctx, quota.Follow)
 		served.SetSource(status.Source{
 			Metrics: &monitor.Metrics{Groups: groups, Pulse: pulse, Hubs: hubs, Quota: quota},
-			Ready:   pulse.Err, Page: page.Handler(),
+			Alive:   hubs.Alive, Ready: pulse.Err, Page: page.Handler(),
 		})
 
 		a.log.Info("serving page", zap.String("url", served.URL()))

@@ -25,9 +25,6 @@ type Secrets struct {
 
 	// Identity enables this machine's Azure identity for hubs without a connection string.
 	Identity bool
-
-	// AuthFailures optionally receives the auth failures of all event hubs.
-	AuthFailures *authfail.Log
 }
 
 // Any reports whether there are any credentials.
@@ -38,7 +35,7 @@ var errNoConnectionString = errors.New("there is no connection string")
 // Open implements [Credentials].
 //
 //nolint:ireturn // The interface requires it.
-func (s Secrets) Open(group tenure.Group) (Hub, error) {
+func (s Secrets) Open(group tenure.Group, authFailures *authfail.Log) (Hub, error) {
 	hubs, err := s.hubs()
 	if err != nil {
 		return nil, err
@@ -47,7 +44,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	for _, hub := range hubs {
 		if hub.ConnectionString != "" {
 			// Open fails if the connection string is for another namespace or hub.
-			if client, err := hub.Open(group, "", s.AuthFailures); err == nil {
+			if client, err := hub.Open(group, "", authFailures); err == nil {
 				return client, nil
 			}
 		}
@@ -59,7 +56,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	}
 
 	// All names come from records and requests, so none is trusted, and the advice to name the host does not apply.
-	client, err := hubconn.Credentials{}.Open(group, "", s.AuthFailures)
+	client, err := hubconn.Credentials{}.Open(group, "", authFailures)
 	if errors.Is(err, hubconn.ErrUntrustedHost) {
 		return nil, fmt.Errorf("%s: %w", group.Namespace, hubconn.ErrUntrustedHost)
 	}

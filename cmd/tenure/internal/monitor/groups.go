@@ -85,6 +85,20 @@ func (g *Groups) Of(group tenure.Group) *inspect.View {
 	return nil
 }
 
+// readsHub reports whether any of the groups reads an event hub.
+func (g *Groups) readsHub(name hubName) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	for group, h := range g.all {
+		if hubOf(group) == name && !h.Snapshot().Foreign {
+			return true
+		}
+	}
+
+	return false
+}
+
 // All returns the latest views of all groups without rates, sorted by their names.
 func (g *Groups) All() (all []*inspect.View) {
 	g.mu.Lock()

@@ -2,8 +2,10 @@ package monitor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/timelimit"
@@ -62,8 +65,9 @@ type Hub interface {
 
 // Credentials open event hubs.
 type Credentials interface {
-	// Open returns a client for a group's hub. It does not connect yet.
-	Open(group tenure.Group) (Hub, error)
+	// Open returns a client for a group's hub. It does not connect yet. If authFailures is not nil, it receives the hub's
+	// rejections of the client.
+	Open(group tenure.Group, authFailures *authfail.Log) (Hub, error)
 }
 
 // Ends holds the first and last events of an event hub's partitions at one point in time.
@@ -112,11 +116,14 @@ func hubOf(group tenure.Group) hubName {
 
 // hub is one event hub.
 type hub struct {
+	name hubName
+
 	// Guarded by Hubs.mu.
-	hasGroup    bool      // a group under the prefix reads it
+	hadGroup    bool      // a group under the prefix has read it, so it may have a client
 	requestedAt time.Time // the last request
 
-	latest atomic.Pointer[Ends] // can be read during a query
+	latest       atomic.Pointer[Ends] // can be read during a query
+	authFailures authfail.Log
 
 	turn      chan struct{} // semaphore that guards the following fields
 	client    Hub           // nil before the first query, after an error, and if no group reads the hub
@@ -149,7 +156,9 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 		return nil, fmt.Errorf("there is no event hub with such a long name: %.100s…", group.String())
 	}
 
-	hasGroup := h.groups.Of(group) != nil
+	// Only the hub's name matters. Otherwise a request that invents a consumer group for a real hub would decide how the
+	// query runs whose result the real groups get.
+	hasGroup := h.groups.readsHub(hubOf(group))
 	entry := h.hub(hubOf(group), hasGroup)
 
 	select {
@@ -160,28 +169,50 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 	}
 
 	if time.Since(entry.queriedAt) >= hubInterval {
-		entry.queriedAt = time.Now()
-		bounded, cancel := context.WithTimeout(h.ctx, hubTimeout)
-		defer cancel()
-
-		// Anyone can request any name, and each query takes a connection. If there are too many queries of hubs without a
-		// group, the client that has the most loses one.
-		log := h.log
-		if !hasGroup {
-			log = h.unknownLog
-			defer h.unknown.Add(limits.ClientOf(ctx), cancel)()
-		}
-
-		entry.err = h.query(bounded, group, entry, log)
-		if entry.err != nil || !hasGroup {
-			// After an error, the credentials may have been replaced, and the next query reads them again. A hub without a
-			// group keeps no connection, because it may be evicted without being closed.
-			h.close(entry.client)
-			entry.client = nil
+		if hasGroup {
+			h.query(h.ctx, entry, &entry.authFailures, h.log)
+		} else {
+			h.queryUnknown(limits.ClientOf(ctx), entry)
 		}
 	}
 
 	return entry.latest.Load(), entry.err
+}
+
+// queryUnknown queries a hub that no group reads, on behalf of a client. Anyone can request any name, so a rejection
+// says nothing about the monitor's credentials.
+func (h *Hubs) queryUnknown(client netip.Prefix, entry *hub) {
+	// Each query takes a connection. If there are too many, the client that has the most loses one.
+	ctx, evict := context.WithCancel(h.ctx)
+	defer evict()
+	defer h.unknown.Add(client, evict)()
+
+	h.query(ctx, entry, nil, h.unknownLog)
+
+	// An eviction is this client's doing. The next one gets its own query instead of that error.
+	if ctx.Err() != nil {
+		entry.queriedAt = time.Time{}
+	}
+
+	// The entry may be forgotten without being closed.
+	h.disconnect(entry)
+}
+
+// Alive returns an error if the hub of a group has rejected the monitor's credentials for five minutes.
+func (h *Hubs) Alive(context.Context) error {
+	h.mu.Lock()
+	entries := slices.Collect(maps.Values(h.hubs))
+	h.mu.Unlock()
+
+	var rejections []error
+	for _, entry := range entries {
+		// After a hub's last group is deleted, no query would ever clear its failures.
+		if err := entry.authFailures.Err(); err != nil && h.groups.readsHub(entry.name) {
+			rejections = append(rejections, err)
+		}
+	}
+
+	return errors.Join(rejections...)
 }
 
 // hub returns the entry for a hub, creating it if needed. It evicts hubs without a group if they are idle or there are
@@ -193,17 +224,17 @@ func (h *Hubs) hub(name hubName, hasGroup bool) *hub {
 	if h.hubs[name] == nil {
 		tooMany := len(h.hubs) >= maxHubs
 		maps.DeleteFunc(h.hubs, func(_ hubName, entry *hub) bool {
-			isInUse := entry.hasGroup || len(entry.turn) > 0
+			isInUse := entry.hadGroup || len(entry.turn) > 0
 			isIdle := time.Since(entry.requestedAt) > hubIdleTimeout
 
 			return !isInUse && (tooMany || isIdle)
 		})
 
-		h.hubs[name] = &hub{turn: make(chan struct{}, 1)}
+		h.hubs[name] = &hub{name: name, turn: make(chan struct{}, 1)}
 	}
 
 	entry := h.hubs[name]
-	entry.hasGroup = entry.hasGroup || hasGroup
+	entry.hadGroup = entry.hadGroup || hasGroup
 	entry.requestedAt = time.Now()
 	return entry
 }
@@ -223,15 +254,22 @@ func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
 	return nil
 }
 
-// query updates the ends of a hub.
-func (h *Hubs) query(ctx context.Context, group tenure.Group, entry *hub, log *zap.Logger) error {
+// query updates the ends of a hub, or its error. The caller holds its turn. authFailures may be nil.
+func (h *Hubs) query(ctx context.Context, entry *hub, authFailures *authfail.Log, log *zap.Logger) {
+	entry.queriedAt = time.Now()
+	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
+	defer cancel()
+
+	// The ends are the same for all consumer groups.
+	group := tenure.Group{Namespace: entry.name.namespace, Stream: entry.name.name, Name: azeventhubs.DefaultConsumerGroup}
+
 	// Take the checkpoints before the query: see Ends.Lags.
 	all := h.groups.All()
 
 	var ends *Ends
 	err := background.Contain(log, func() (err error) {
 		if entry.client == nil {
-			if entry.client, err = h.credentials.Open(group); err != nil {
+			if entry.client, err = h.credentials.Open(group, authFailures); err != nil {
 				return err
 			}
 		}
@@ -247,7 +285,10 @@ func (h *Hubs) query(ctx context.Context, group tenure.Group, entry *hub, log *z
 				zap.String("event_hub", limits.Truncate(group.Stream)), zap.Error(err))
 		}
 
-		return err
+		// The credentials may have been replaced, and the next query reads them again.
+		h.disconnect(entry)
+		entry.err = err
+		return
 	}
 
 	ends.Lags = make(map[tenure.Group]map[string]*int64)
@@ -273,7 +314,7 @@ func (h *Hubs) query(ctx context.Context, group tenure.Group, entry *hub, log *z
 
 	ends.Arrivals = ends.ratesSince(entry.past[0])
 	entry.latest.Store(ends)
-	return nil
+	entry.err = nil
 }
 
 // endsOf queries all partitions of a hub.
@@ -371,7 +412,7 @@ func (h *Hubs) Close() {
 		h.running.Go(func() {
 			// Wait for a query in progress. The turn is never released, so that no later query opens another client.
 			entry.turn <- struct{}{}
-			h.close(entry.client)
+			h.disconnect(entry)
 		})
 	}
 
@@ -379,12 +420,14 @@ func (h *Hubs) Close() {
 	timelimit.NewCalls(closeTimeout, func(int) {}).Do(h.running.Wait)
 }
 
-// close closes the client of a hub, which may be nil.
-func (h *Hubs) close(client Hub) {
+// disconnect closes the client of a hub, if it has one. The caller holds its turn.
+func (h *Hubs) disconnect(entry *hub) {
+	client := entry.client
 	if client == nil {
 		return
 	}
 
+	entry.client = nil
 	_ = background.Contain(h.log, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()

@@ -21,8 +21,11 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 func invented(i int) tenure.Group {
@@ -70,7 +73,7 @@ type silentHub struct {
 }
 
 //nolint:ireturn // The interface requires it.
-func (h *silentHub) Open(tenure.Group) (Hub, error) { return h, nil }
+func (h *silentHub) Open(tenure.Group, *authfail.Log) (Hub, error) { return h, nil }
 
 func (h *silentHub) GetEventHubProperties(
 	ctx context.Context, _ *azeventhubs.GetEventHubPropertiesOptions,
@@ -98,6 +101,120 @@ func TestHubs_LimitsQueriesOfUnknownHubs(t *testing.T) {
 	})
 }
 
+// withBilling returns groups that contain only hubGroup.
+func withBilling() *Groups {
+	all := NewGroups()
+	all.Update(&groups.Snapshot{Group: hubGroup, Controls: groups.Controls{Partitions: []string{"0"}}}, time.Now())
+
+	return all
+}
+
+// slowHub responds after three seconds.
+type slowHub struct{ fakeHub }
+
+//nolint:ireturn // The interface requires it.
+func (h *slowHub) Open(tenure.Group, *authfail.Log) (Hub, error) { return h, nil }
+
+func (h *slowHub) GetEventHubProperties(
+	ctx context.Context, options *azeventhubs.GetEventHubPropertiesOptions,
+) (azeventhubs.EventHubProperties, error) {
+	if err := retry.Sleep(ctx, 3*time.Second); err != nil {
+		return azeventhubs.EventHubProperties{}, err
+	}
+
+	return h.fakeHub.GetEventHubProperties(ctx, options)
+}
+
+// requestBeforeFlood requests the ends of a group's hub, and meanwhile so many invented ones that the oldest query of
+// an unknown hub is evicted. It returns the error of the first request.
+func requestBeforeFlood(ctx context.Context, hubs *Hubs, group tenure.Group) (err error) {
+	var requests sync.WaitGroup
+	requests.Go(func() { _, err = hubs.Ends(ctx, group) })
+	synctest.Wait()
+
+	for i := range maxUnknownHubs {
+		requests.Go(func() { _, _ = hubs.Ends(ctx, invented(i)) })
+	}
+
+	requests.Wait()
+	return err
+}
+
+func TestHubs_InventedGroupCannotFailQueryOfRealHub(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hub := &slowHub{}
+		hubs := NewHubs(t.Context(), hub, withBilling(), zap.NewNop())
+		defer hubs.Close()
+
+		// A request for an invented consumer group starts the query of the hub that billing reads.
+		stranger := hubGroup
+		stranger.Name = "invented"
+		require.NoError(t, requestBeforeFlood(t.Context(), hubs, stranger))
+
+		// Billing's autoscaler gets the result.
+		_, err := hubs.Ends(t.Context(), hubGroup)
+		require.NoError(t, err)
+	})
+}
+
+func TestHubs_EvictionFailsOnlyItsOwnRequest(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hubs := NewHubs(t.Context(), &slowHub{}, NewGroups(), zap.NewNop())
+		defer hubs.Close()
+
+		// The fleet has never run, so a client's query of its hub can be evicted.
+		require.ErrorIs(t, requestBeforeFlood(t.Context(), hubs, hubGroup), context.Canceled)
+
+		// The autoscaler does not get that error.
+		_, err := hubs.Ends(t.Context(), hubGroup)
+		require.NoError(t, err)
+	})
+}
+
+// rejectedCredentials are rejected by every hub.
+type rejectedCredentials struct{}
+
+//nolint:ireturn // The interface requires it.
+func (rejectedCredentials) Open(group tenure.Group, authFailures *authfail.Log) (Hub, error) {
+	if authFailures != nil {
+		authFailures.Rejected("querying "+group.Stream, hubclient.ErrUnauthorized)
+	}
+
+	return nil, hubclient.ErrUnauthorized
+}
+
+func TestHubs_OnlyHubsOfGroupsFailLiveness(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		all := withBilling()
+		hubs := NewHubs(t.Context(), rejectedCredentials{}, all, zap.NewNop())
+		defer hubs.Close()
+
+		keepRequesting := func(group tenure.Group) {
+			for range 2 {
+				<-time.After(authfail.Limit)
+				_, err := hubs.Ends(t.Context(), group)
+				require.ErrorIs(t, err, hubclient.ErrUnauthorized)
+			}
+		}
+
+		// The rejections of an invented hub do not count.
+		keepRequesting(invented(0))
+		require.NoError(t, hubs.Alive(t.Context()))
+
+		// Those of a group's hub do.
+		keepRequesting(hubGroup)
+		require.ErrorContains(t, hubs.Alive(t.Context()), "querying orders has been refused")
+
+		// They end with the group, even if the requests continue.
+		all.Update(&groups.Snapshot{Group: hubGroup}, time.Now())
+		keepRequesting(hubGroup)
+		require.NoError(t, hubs.Alive(t.Context()))
+	})
+}
+
 // stuckHub is a silentHub whose Close ignores its context.
 type stuckHub struct {
 	silentHub
@@ -107,7 +224,7 @@ type stuckHub struct {
 }
 
 //nolint:ireturn // The interface requires it.
-func (h *stuckHub) Open(tenure.Group) (Hub, error) { return h, nil }
+func (h *stuckHub) Open(tenure.Group, *authfail.Log) (Hub, error) { return h, nil }
 
 func (h *stuckHub) Close(context.Context) error {
 	h.closing.Add(1)
@@ -144,7 +261,7 @@ type brokenHub struct {
 }
 
 //nolint:ireturn // The interface requires it.
-func (h *brokenHub) Open(tenure.Group) (Hub, error) {
+func (h *brokenHub) Open(tenure.Group, *authfail.Log) (Hub, error) {
 	if !h.opens {
 		panic("open")
 	}
