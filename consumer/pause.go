@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/retry"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // pauseCheckInterval is how often an owner that has paused its partition checks whether an operator has resumed it.
@@ -21,34 +21,38 @@ const pauseCheckInterval = 5 * time.Second
 // pauseReason returns the reason for pausing a partition after an error, or "" if the error needs no operator. The
 // reason is public, so it quotes no error of the stream.
 func pauseReason(p *Partition, err error) string {
-	command := func(name string) string { return fmt.Sprintf("tenure checkpoint %s '%s' '%s'", name, p.Group, p.ID) }
-
 	if truncated, ok := errors.AsType[*TruncatedError](err); ok {
 		return fmt.Sprintf("the stream has gone back to sequence number %d or earlier, and reuses the later numbers. "+
-			"With N as the last event that has survived, or -1 if none has, run: %s --after N. "+
+			"With N as the last event that has survived, or -1 if none has, run: %s. "+
 			"If a reset has put the checkpoint past the end, reset it again instead",
-			truncated.Last, command("truncate"))
+			truncated.Last, shell.Command("tenure checkpoint truncate", p.Group.String(), p.ID).With("--after", "N"))
 	}
 
 	if broken, ok := errors.AsType[*disorderError](err); ok {
 		return fmt.Sprintf("%v. Nothing of that page was handled. Fix the stream, and resume. If the event is late, not "+
-			"repeated, and the checkpoint has passed it, first run: %s --to sequence:%d. An exactly-once handler then "+
+			"repeated, and the checkpoint has passed it, first run: %s. An exactly-once handler then "+
 			"needs --reapply, which repeats the later events",
-			broken, command("reset"), broken.resetTo)
+			broken, resetCommand(p, fmt.Sprint("sequence:", broken.resetTo)))
 	}
 
 	if stale, ok := errors.AsType[*staleResetError](err); ok {
-		to := "'offset:" + strings.ReplaceAll(stale.to.Offset(), "'", `'\''`) + "'"
+		to := "offset:" + stale.to.Offset()
 		if stale.to.HasSequenceNumber() {
 			to = fmt.Sprint("sequence:", stale.to.SequenceNumber())
 		}
 
 		return fmt.Sprintf("the checkpoint was reset in another generation of the stream. If the position is meant for "+
-			"this one, as after a move to a mirror, run: %s --to %s --generation '%s'. If all its events are new, run: "+
-			"%[1]s --to earliest. Repeat --reapply if the reset had it", command("reset"), to, stale.generation)
+			"this one, as after a move to a mirror, run: %s. If all its events are new, run: %s. "+
+			"Repeat --reapply if the reset had it",
+			resetCommand(p, to).With("--generation", stale.generation), resetCommand(p, "earliest"))
 	}
 
 	return ""
+}
+
+// resetCommand returns the command with which an operator resets a partition's checkpoint.
+func resetCommand(p *Partition, to string) shell.Line {
+	return shell.Command("tenure checkpoint reset", p.Group.String(), p.ID).With("--to", to)
 }
 
 // pauseIfNeeded pauses the partition if the error needs an operator, and reports whether it does. Failing would not do:

@@ -152,9 +152,12 @@ func (d *delivery[T]) storeStart(from driver.Progress) (err error) {
 
 // startFields returns log fields with the position where processing starts without a record, and how to start earlier.
 func (d *delivery[T]) startFields() []zap.Field {
-	return []zap.Field{zap.Stringer("position", d.start.Position), zap.String("remedy", fmt.Sprintf(
-		"if the destination lacks the earlier events: tenure checkpoint reset '%s' '%s' --to earliest --force",
-		d.partition.Group, d.partition.ID))}
+	reset := resetCommand(d.partition, "earliest").With("--force")
+
+	return []zap.Field{
+		zap.Stringer("position", d.start.Position),
+		zap.String("remedy", "if the destination lacks the earlier events: "+reset.String()),
+	}
 }
 
 // toRepeat returns the events that a rewind must deliver again, or none if the record has lost nothing. The ledger was
@@ -242,10 +245,9 @@ func (d *delivery[T]) rewind(repeated []seqset.Range, lastApplied int64) driver.
 
 	// A reset has moved past these numbers, or their skip records were deleted. They too may belong to new events now.
 	if passed := seqset.Count(rest, lastApplied, seqset.Last(rest)); passed > 0 {
-		fields = append(fields, zap.Int64("passed", passed), zap.String("remedy", fmt.Sprintf(
-			"if the stream was restored too, the passed numbers may be new events: "+
-				"tenure checkpoint reset '%s' '%s' --to sequence:%d --force", d.partition.Group, d.partition.ID,
-			min(lastApplied, from.SequenceNumber()))))
+		reset := resetCommand(d.partition, fmt.Sprint("sequence:", min(lastApplied, from.SequenceNumber()))).With("--force")
+		fields = append(fields, zap.Int64("passed", passed),
+			zap.String("remedy", "if the stream was restored too, the passed numbers may be new events: "+reset.String()))
 	}
 
 	log.Warn("ledger has lost events, rewinding to apply them again", fields...)

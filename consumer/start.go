@@ -33,8 +33,8 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 
 	// An adapter that resumes at SequenceNumber()+1 would take this position for the beginning, and replay everything.
 	if isOffsetOnly(stored.Position) && !source.AcceptsOffsets {
-		return origin{}, fmt.Errorf("the checkpoint has only %v, but the stream needs a sequence number: "+
-			"tenure checkpoint reset '%s' '%s' --to sequence:N --force", stored.Position, source.Group, o.partition.ID)
+		return origin{}, fmt.Errorf("the checkpoint has only %v, but the stream needs a sequence number: %s",
+			stored.Position, resetCommand(o.partition, "sequence:N").With("--force"))
 	}
 
 	from := origin{progress: stored, isReset: stored.State.Reset}

@@ -379,7 +379,7 @@ func TestTruncation_PausesPartition(t *testing.T) {
 
 			reason := w.awaitPause()
 			require.Contains(t, reason, "sequence number 39")
-			require.Contains(t, reason, "tenure checkpoint truncate 'local/orders/billing' '0'")
+			require.Contains(t, reason, "tenure checkpoint truncate local/orders/billing 0")
 
 			require.Equal(t, "39", w.snapshot(w.operator()).Controls.Paused["0"].Survived)
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // prepareStart reports whether a Processor can start at the checkpoint of a partition that the store has claimed.
@@ -47,15 +48,15 @@ func (cs *CheckpointStore) lacksOffset(c tenure.Checkpoint) bool {
 }
 
 func (cs *CheckpointStore) logMissingOffset(start tenure.Checkpoint) {
-	to := "earliest"
+	flags := []string{"--to", "earliest"}
 	if start.Position.SequenceNumber() >= 0 {
-		to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
+		flags = []string{"--to", fmt.Sprint("sequence:", start.Position.SequenceNumber()), "--source", "eventhubs"}
 	}
 
+	reset := shell.Command("tenure checkpoint reset", start.Group.String(), start.PartitionID).With(flags...)
 	cs.session.Log.Error("checkpoint has no offset, which this client needs: the partition cannot be claimed",
 		zap.String("partition", start.PartitionID),
-		zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.String("remedy",
-			fmt.Sprintf("tenure checkpoint reset '%s' '%s' --to %s", start.Group, start.PartitionID, to)))
+		zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.Stringer("remedy", reset))
 }
 
 // startIn returns where a reader of the given event hub must start, given a stored checkpoint.

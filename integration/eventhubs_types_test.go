@@ -94,7 +94,7 @@ func TestEventHubs_UndecodableEventBlocksPartition(t *testing.T) {
 	p.options.OnEvent = failed.record
 	a := s.join("a", p)
 	err := failed.await(t, eventhubs.ErrUndecodable)
-	require.ErrorContains(t, err, "tenure event skip 'localhost/orders/$default' '0' 2")
+	require.ErrorContains(t, err, "tenure event skip 'localhost/orders/$default' 0 2")
 	a.stop()
 	require.Equal(t, int64(1), s.reached["0"])
 	s.requireOnceInOrder()

@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // readLimit is the timeout for reading or changing records in etcd.
@@ -218,7 +219,7 @@ func readGroup(text string) (tenure.Group, error) {
 // shellExpansionHint returns a sentence if the shell probably expanded part of a group name.
 func shellExpansionHint(text string) string {
 	if strings.HasSuffix(text, "/") {
-		return "A shell replaces $default unless the name is in single quotes: '" + text + "$default'."
+		return "A shell replaces $default unless the name is in single quotes: " + shell.Quote(text+"$default") + "."
 	}
 
 	return ""

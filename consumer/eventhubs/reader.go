@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -14,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubclient/amqpcompat"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // gapPause is how long to ignore gaps after one that was not caused by expired events. A compacted hub has many.
@@ -151,8 +153,9 @@ func (r *reader) startRejected(ctx context.Context, what string, err error) erro
 
 	remedy := "the partition does not have the position in Options.StartPositions"
 	if !r.last.IsZero() {
-		remedy = fmt.Sprintf("the checkpoint may be past the partition's end, or belong to another event hub; to start at "+
-			"the first event: tenure checkpoint reset '%s' '%s' --to earliest --force", r.stream.Group(), r.partition.ID)
+		reset := shell.Command("tenure checkpoint reset", r.stream.Group().String(), r.partition.ID)
+		remedy = "the checkpoint may be past the partition's end, or belong to another event hub; to start at " +
+			"the first event: " + reset.With("--to", "earliest", "--force").String()
 	}
 
 	return fmt.Errorf("%w: %s cannot start %s: %w; %s", ErrStartRefused, what, describe(r.start), err, remedy)
@@ -240,8 +243,9 @@ func (r *reader) eventOf(received *azeventhubs.ReceivedEventData) Event {
 	case reason != "" && r.stream.options.SkipUndecodable:
 		event.Err = tenure.Permanent(fmt.Errorf("%w: %s", ErrUndecodable, reason))
 	case reason != "":
-		event.Err = fmt.Errorf("%w: %s; to skip it: tenure event skip '%s' '%s' %d",
-			ErrUndecodable, reason, r.stream.Group(), r.partition.ID, received.SequenceNumber)
+		number := strconv.FormatInt(received.SequenceNumber, 10)
+		skip := shell.Command("tenure event skip", r.stream.Group().String(), r.partition.ID, number)
+		event.Err = fmt.Errorf("%w: %s; to skip it: %s", ErrUndecodable, reason, skip)
 	case r.stream.options.Key != nil:
 		event.Key = r.stream.options.Key(received)
 	case received.PartitionKey != nil:

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/shell"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -87,7 +88,7 @@ func (s Settings) Rejection(err error) error {
 		// etcd's own error names neither the user nor the keys.
 		return denied(fmt.Sprintf("etcd denies %s permission to read and write %s/", user, s.Prefix),
 			"Read access is enough for a monitor, and for read-only users. Otherwise, as root:\n    "+
-				"etcdctl role grant-permission ROLE readwrite --prefix=true "+s.Prefix+"/")
+				"etcdctl role grant-permission ROLE readwrite --prefix=true "+shell.Quote(s.Prefix+"/"))
 	}
 
 	return nil

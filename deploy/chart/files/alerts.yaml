@@ -229,8 +229,8 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-broken-machine
           summary: "All partitions of {{ $labels.member }} in {{ $labels.group }} fail, while others work"
           description: >-
-            tenure doctor lists the errors. If they point to its machine or its version, move the partitions:
-            tenure member drain '{{ $labels.group }}' '{{ $labels.member }}'
+            tenure doctor lists the errors. If they point to its machine or its version, move the partitions with
+            the command that it prints.
       - alert: TenurePartitionTooBusy
         # If there are more members than partitions, some members are standbys.
         expr: >-

@@ -4,11 +4,9 @@
 package advice
 
 import (
-	"regexp"
-	"slices"
 	"strings"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // Advice is one next step for an operator.
@@ -19,9 +17,7 @@ type Advice struct {
 	// Command is a command line for a POSIX shell, or empty. Screens print it on a line of its own, to be pasted.
 	Command string `json:"command,omitempty"`
 
-	// The quoted words of Command. Flags are added to head. tail is empty, or begins with "--".
-	head, tail []string
-
+	line     shell.Line
 	connects bool // the command is tenure's, and uses etcd
 }
 
@@ -31,26 +27,19 @@ func Text(text string) Advice { return Advice{Text: text} }
 // Run returns the advice to run a command, such as "tenure partition list". It quotes and appends the operands, which
 // may begin with a dash. To add flags, use [Advice.With].
 func Run(text, command string, operands ...string) Advice {
-	a := Advice{Text: text, head: strings.Fields(command), connects: strings.HasPrefix(command, "tenure ")}
-
-	looksLikeFlag := func(operand string) bool { return strings.HasPrefix(operand, "-") }
-	if slices.ContainsFunc(operands, looksLikeFlag) {
-		a.tail = append([]string{"--"}, lists.Map(operands, Quoted)...)
-		return a.With()
-	}
-
-	return a.With(operands...)
+	a := Advice{Text: text, line: shell.Command(command, operands...), connects: strings.HasPrefix(command, "tenure ")}
+	return a.With()
 }
 
 // Help returns the advice to read the help of a command, such as "tenure peek".
 func Help(text, command string) Advice {
-	return Advice{Text: text, head: strings.Fields(command)}.With("--help")
+	return Advice{Text: text, line: shell.Command(command)}.With("--help")
 }
 
 // With returns the advice with flags and their values added to its command. It quotes them.
 func (a Advice) With(flags ...string) Advice {
-	a.head = slices.Concat(a.head, lists.Map(flags, Quoted))
-	a.Command = strings.Join(a.Words(), " ")
+	a.line = a.line.With(flags...)
+	a.Command = a.line.String()
 
 	return a
 }
@@ -65,7 +54,7 @@ func (a Advice) Connected(flags []string) Advice {
 }
 
 // Words returns the words of the command, quoted. A line may be continued between any two of them.
-func (a Advice) Words() []string { return slices.Concat(a.head, a.tail) }
+func (a Advice) Words() []string { return a.line.Words() }
 
 // String returns the text, followed by the command on an indented line.
 func (a Advice) String() string {
@@ -74,15 +63,4 @@ func (a Advice) String() string {
 	}
 
 	return a.Text + "\n  " + a.Command
-}
-
-var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-
-// Quoted quotes a name for the shell if necessary. Without quotes, a shell would expand $default.
-func Quoted(name string) string {
-	if shellSafe.MatchString(name) {
-		return name
-	}
-
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }

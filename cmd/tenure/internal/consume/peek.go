@@ -14,10 +14,10 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // Window selects the events that [Stream.Peek] prints. They start at [Request].From, unless Last is set.
@@ -54,7 +54,7 @@ func peek(
 
 	for _, id := range w.Partitions {
 		if !slices.Contains(ids, id) {
-			return problem.Misuse("--partition: the stream has no partition "+advice.Quoted(id),
+			return problem.Misuse("--partition: the stream has no partition "+shell.Quote(id),
 				"Its partitions are: "+cmp.Or(inspect.Some(ids, 16), "none"))
 		}
 	}

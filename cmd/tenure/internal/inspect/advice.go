@@ -8,7 +8,6 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 )
 
 // ListGroups returns the advice to list the groups.
@@ -109,17 +108,19 @@ func (c Condition) remedy(t target, now time.Time) []advice.Advice {
 	return all
 }
 
-// Advise adds advice. A command has its own line, which is continued after a backslash if it does not fit.
+// Advise adds advice. A command has its own line.
 func (p *Page) Advise(indent int, step advice.Advice) {
-	margin := strings.Repeat(" ", indent)
-	p.line(indent, margin+step.Text)
+	p.line(indent, strings.Repeat(" ", indent)+step.Text)
+	p.command(indent, step.Connected(p.Connection).Words())
+}
 
+// command adds a line with the quoted words of a command, if any. It is continued after a backslash if it does not fit.
+func (p *Page) command(indent int, words []string) {
 	const continued = ` \`
 
+	margin := strings.Repeat(" ", indent)
 	line := ""
-	for i, word := range step.Connected(p.Connection).Words() {
-		word = screen.Printable(word)
-
+	for i, word := range words {
 		switch {
 		case i == 0:
 			line = margin + "  " + word

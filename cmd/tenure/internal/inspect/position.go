@@ -2,12 +2,10 @@ package inspect
 
 import (
 	"strconv"
-	"strings"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // FormatPosition returns a position as one word for a shell, in the syntax of --to, or "-" if it is zero. It omits
@@ -27,11 +25,5 @@ func FormatPosition(at tenure.Position) string {
 		word += ",offset:" + at.Offset()
 	}
 
-	if screen.Printable(word) == word {
-		return advice.Quoted(word)
-	}
-
-	// Screens replace control characters. Between $' and ', a shell turns Go's escapes back into them.
-	quoted := strconv.Quote(word)
-	return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"
+	return shell.Quote(word)
 }

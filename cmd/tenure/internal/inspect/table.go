@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // Table is a table with a header.
@@ -119,12 +120,22 @@ func (p *Page) Linef(format string, values ...any) { p.line(0, fmt.Sprintf(forma
 
 // line adds a line, wrapped between words. Continuation lines are indented.
 func (p *Page) line(indent int, text string) {
-	for i, line := range Wrap(screen.Printable(text), p.Width, indent) {
-		if i > 0 {
-			line = strings.Repeat(" ", indent) + line
-		}
+	margin := strings.Repeat(" ", indent)
+	text = screen.Printable(text)
 
-		_, _ = p.WriteString(line + "\n")
+	// An owner's error may contain a command. If we wrapped it like prose and the operator pasted both lines, the shell
+	// would run the first word of the second one, which may be a partition ID.
+	var command []string
+	var rest string
+	if p.Width > 0 {
+		text, command, rest = shell.Cut(text)
+	}
+
+	_, _ = p.WriteString(strings.Join(Wrap(text, p.Width, indent), "\n"+margin) + "\n")
+	p.command(indent, command)
+
+	if rest != "" {
+		p.line(indent, margin+rest)
 	}
 }
 
