@@ -14,32 +14,54 @@ import (
 // mask replaces a secret.
 const mask = "***"
 
-// forms matches secrets that are recognizable by their context: in connection strings, URLs and PEM files. The secret
-// is the last capture group that matched. It never includes a quotation mark or a backslash, so JSON stays valid.
-var forms = regexp.MustCompile(`(?i)` +
-	`(?:(?:access|account|api|secret|private)_?key|signature|\bsig|password|passwd|pwd|secret|token)=` +
-	`(?:\\?"([^"\\]+)|\\?'([^'\\]+)|([^\s;&"'\\]+))` +
-	`|://[^/\s:@]*:([^/\s"\\]+)@` +
-	`|-----BEGIN [A-Z ]*PRIVATE KEY-----([^-"]+)`)
+// forms matches secrets that are recognizable by their context. The secret is the last capture group that matched. It
+// never includes a double quotation mark, or ends with the backslash that escapes one, so JSON stays valid.
+var forms = regexp.MustCompile(`(?i)` + inSetting + `|` + inURL + `|` + inPEM)
+
+const (
+	// keyKinds matches the names of keys that are always secret, unlike a sort key or a partition key.
+	keyKinds = `(?:access|account|api|secret|private)[_-]?key`
+
+	// inSetting matches NAME=VALUE in a connection string or a query.
+	inSetting = `(?:` + keyKinds + `|signature|\bsig|password|passwd|pwd|secret|token) *= *` +
+		`(?:\\?"([^"\\]+)|\\?'([^"'\\]+)|([^\s;&"'\\]+))`
+
+	// inURL matches the password in a URL, up to the last "@". Errors mostly quote a URL because a "/" or an "@" in it is
+	// not encoded, so those may occur. But digits before a slash are a port, as in http://api:80/users/ann@shop.
+	inURL = `://[^/\s:"\\\[]*:((?:/|\d*[^\d/\s"\\])[^\s"\\]*|\d+)@`
+
+	inPEM = `-----BEGIN [A-Z ]*PRIVATE KEY-----([^-"]+)`
+)
 
 // Text hides the secrets of connection strings, URLs and private keys.
 func Text(text string) string {
 	var b strings.Builder
 	done := 0
 	for _, secret := range find(text) {
-		b.WriteString(text[done:secret[0]] + mask)
+		b.WriteString(text[done:secret[0]] + maskFor(text[secret[0]:secret[1]]))
 		done = secret[1]
 	}
 
 	return b.String() + text[done:]
 }
 
+// maskFor returns the replacement of a secret. It keeps an unpaired apostrophe, which may be a quote in an advised
+// command. Without it, a shell would execute the names that follow.
+func maskFor(secret string) string {
+	return mask + strings.Repeat("'", strings.Count(secret, "'")%2)
+}
+
 // searched is how much of its input [Short] searches. A program's output can run to megabytes, and the search is slow.
 const searched = 16 << 10
 
-// Short truncates text to about most bytes for a record. The result is valid UTF-8 and has recognizable secrets hidden.
+// own hides the secrets in the variables that this process was started with. It never reads the files that they name,
+// because a member must not block on a file system while it reports a failure.
+var own = newEnvironment(os.Environ()) //nolint:gochecknoglobals // It never changes.
+
+// Short truncates text to about most bytes for a record. The result is valid UTF-8. Recognizable secrets are hidden,
+// and so are those in this process's variables.
 func Short(text string, most int) string {
-	text = strings.ToValidUTF8(Text(text[:min(len(text), searched)]), string(utf8.RuneError))
+	text = strings.ToValidUTF8(own.Hide(text[:min(len(text), searched)]), string(utf8.RuneError))
 	if len(text) <= most {
 		return text
 	}
@@ -88,7 +110,7 @@ const (
 // excluded, because only parts of them are secret, and forms finds those.
 var (
 	secretNames = regexp.MustCompile(
-		`(?i)(password|passwd|passphrase|_pass|_pwd|secret|token|credentials?|_sas)(_file|_path)?$`)
+		`(?i)(password|passwd|passphrase|_pass|_pwd|secret|token|credentials?|_sas|` + keyKinds + `)(_file|_path)?$`)
 	keyNames  = regexp.MustCompile(`(?i)key(_file|_path)?$`)
 	fileNames = regexp.MustCompile(`(?i)_(file|path)$`)
 )
@@ -109,18 +131,30 @@ type variable struct {
 
 // NewEnvironment returns an Environment for variables of the form NAME=VALUE.
 func NewEnvironment(variables []string) *Environment {
+	e := newEnvironment(variables)
+	e.Reread()
+
+	return e
+}
+
+// newEnvironment returns an Environment that has not read any file yet.
+func newEnvironment(variables []string) *Environment {
 	e := &Environment{pieces: make(map[string]bool)}
 	for _, text := range variables {
 		name, value, _ := strings.Cut(text, "=")
 		v := &variable{value: value, isSecret: secretNames.MatchString(name), isKey: keyNames.MatchString(name)}
-		if v.isSecret || v.isKey || fileNames.MatchString(name) {
+
+		mayNameFile := v.isSecret || v.isKey || fileNames.MatchString(name)
+		if mayNameFile {
 			e.named = append(e.named, v)
-		} else {
+		}
+
+		// The path of a secret's file is not secret.
+		if !mayNameFile || !isSmallFile(value) {
 			e.search(v, value)
 		}
 	}
 
-	e.Reread()
 	return e
 }
 
@@ -130,13 +164,8 @@ func (e *Environment) Reread() {
 	defer e.mu.Unlock()
 
 	for _, v := range e.named {
-		text, isFile := readFile(v.value)
-		if !isFile && (v.isSecret || v.isKey) {
-			text = v.value
-		}
-
 		// "tenure run" calls Reread for each worker, and the search dominates its cost.
-		if text != v.searched {
+		if text, isFile := readFile(v.value); isFile && text != v.searched {
 			e.search(v, text)
 		}
 	}
@@ -147,24 +176,29 @@ func (e *Environment) search(v *variable, text string) {
 	v.searched = text
 
 	// Some connection strings begin with the user, without a scheme, as in "ann:secret@tcp(db)/orders".
-	asURL := "://" + text
-	found := find(asURL)
-	for _, secret := range found {
+	asURL := text
+	if !strings.Contains(text, "://") {
+		asURL = "://" + text
+	}
+
+	for _, secret := range find(asURL) {
 		e.add(asURL[secret[0]:secret[1]])
 	}
 
-	// If no part is recognizable as a secret, the variable's name decides whether the whole text is one.
-	isWholeSecret := v.isSecret || (v.isKey && len(text) >= minKeySize)
-	if len(found) == 0 && isWholeSecret {
+	// A random password may look like a connection string, so the whole text counts even if a part was recognized.
+	if v.isSecret || (v.isKey && len(text) >= minKeySize) {
 		e.add(text)
 	}
 }
 
+func isSmallFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular() && info.Size() <= maxFileSize
+}
+
 // readFile returns the content of a small regular file.
 func readFile(path string) (text string, ok bool) {
-	info, err := os.Stat(path)
-	isSmallFile := err == nil && info.Mode().IsRegular() && info.Size() <= maxFileSize
-	if !isSmallFile {
+	if !isSmallFile(path) {
 		return "", false
 	}
 
@@ -188,12 +222,8 @@ func (e *Environment) add(secret string) {
 		}
 
 		for i := range len(letters) - size + 1 {
-			piece := letters[i : i+size]
-
-			// A piece that repeats one character, such as a dash, also occurs in harmless text. Hiding a quotation mark
-			// would make JSON invalid.
-			isRepetition := strings.Count(piece, piece[:1]) == size
-			if !isRepetition && !strings.Contains(piece, `"`) {
+			// The dashes between the blocks of a PEM file also occur in harmless text.
+			if piece := letters[i : i+size]; strings.Trim(piece, "-") != "" {
 				e.pieces[piece] = true
 			}
 		}
@@ -236,8 +266,9 @@ func (e *Environment) Hide(text string) string {
 			end = max(end, next+e.match(letters[next:]))
 		}
 
-		b.WriteString(text[done:at[i]] + mask)
+		b.WriteString(text[done:at[i]])
 		done = at[end-1] + 1
+		b.WriteString(maskFor(text[at[i]:done]))
 		i = end - 1
 	}
 

@@ -80,3 +80,32 @@ func TestEnvironment_HidesSecrets(t *testing.T) {
 	require.Equal(t, "neither *** nor ***", e.Hide("neither token-of-monday nor token-of-tuesday"))
 	require.Equal(t, "***", e.Hide(strings.Repeat(key, 100)))
 }
+
+func TestText_RedactsUnusualSpellings(t *testing.T) {
+	t.Parallel()
+
+	for text, want := range map[string]string{ //nolint:gosec // The secrets are made up.
+		"postgres://ann:open/sesame+1@db/shop":        "postgres://ann:***@db/shop",
+		"postgres://ann:/open@sesame@db/shop":         "postgres://ann:***@db/shop",
+		"postgres://ann@server:123456@db/shop":        "postgres://ann@server:***@db/shop",
+		"Server=db;User Id=ann;Password = sesame;A=1": "Server=db;User Id=ann;Password = ***;A=1",
+		"https://api.example/v1?api-key=sesame&a=1":   "https://api.example/v1?api-key=***&a=1",
+	} {
+		require.Equal(t, want, Text(text))
+	}
+
+	for _, harmless := range []string{"http://api:8080/users/ann@shop", "http://[::1]:8080/users/ann@shop"} {
+		require.Equal(t, harmless, Text(harmless))
+	}
+}
+
+func TestEnvironment_HidesWholeValueOfSecretVariable(t *testing.T) {
+	t.Parallel()
+
+	for _, name := range []string{"DB_PASSWORD", "API_KEY"} {
+		for _, value := range []string{"x7:Qp@sesame91k", "sesame;token=1", `op"en"se"same`, "zzzzzzzz", "/open/sesame"} {
+			e := NewEnvironment([]string{name + "=" + value})
+			require.Equal(t, "error: ***!", e.Hide("error: "+value+"!"), "%s=%s", name, value)
+		}
+	}
+}
