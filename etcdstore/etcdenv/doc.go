@@ -21,7 +21,8 @@ chart use:
 
 	TENURE_INSECURE_SKIP_TLS_VERIFY   "true" accepts any server certificate (for tests only)
 
-Each of these falls back to etcdctl's variable for the same setting, such as ETCDCTL_ENDPOINTS.
+Each of these falls back to etcdctl's variable for the same setting, such as ETCDCTL_ENDPOINTS. Unlike etcdctl,
+Connect rejects TLS settings together with an http:// endpoint, which would not be encrypted.
 
 The client rereads its certificates for each connection and its password file for each authentication, so they can be
 rotated without a restart. While a configured endpoint is unresponsive, it also uses the addresses that the cluster's

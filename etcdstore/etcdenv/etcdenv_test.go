@@ -69,6 +69,7 @@ func TestConnect_RejectsInvalidConnectionSettings(t *testing.T) {
 		"there is no password for TENURE_USER":   {"TENURE_USER": "me"},
 		"TENURE_CERT and TENURE_KEY go together": {"TENURE_CERT": "doc.go"},
 		"TENURE_CACERT doc.go contains no":       {"TENURE_CACERT": "doc.go"},
+		`"http://etcd:2379" is not encrypted`:    {"TENURE_ENDPOINTS": "http://etcd:2379", "TENURE_CACERT": "doc.go"},
 	} {
 		_, err := variables.connect(t)
 

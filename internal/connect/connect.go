@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -148,8 +147,8 @@ func (c *Connection) dialOptions() []grpc.DialOption {
 	// Bypass HTTPS_PROXY, which is meant for the Internet. gRPC would use it even for an etcd on the local network.
 	options := append(etcdrpc.DialOptions(), grpc.WithNoProxy())
 
-	// etcd's client takes its scheme from the first endpoint. With http://, it uses no TLS even if it has certificates.
-	if c.settings.usesTLS() && !strings.HasPrefix(c.settings.Endpoints[0], "http://") {
+	// This overrides the scheme of each endpoint, so even an address that an etcd node advertises with http:// gets TLS.
+	if c.settings.usesTLS() {
 		reloading := reloadingCredentials{TransportCredentials: credentials.NewTLS(c.tls()), latest: c.tls}
 		options = append(options, grpc.WithTransportCredentials(reloading))
 	}

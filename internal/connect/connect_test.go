@@ -471,3 +471,16 @@ func TestOpen_UsesAdvertisedEndpoints(t *testing.T) {
 	}, 20*time.Second, 10*time.Millisecond)
 	require.Equal(t, []string{etcd.Endpoints()[0], etcd.Endpoints()[2]}, connected.Client.Endpoints())
 }
+
+func TestOpen_RejectsTLSSettingsWithPlainEndpoint(t *testing.T) {
+	t.Parallel()
+
+	for _, settings := range []connect.Settings{
+		{Endpoints: []string{"http://etcd:2379"}, CACert: "ca.crt"},
+		{Endpoints: []string{"HTTP://etcd:2379"}, Cert: "tls.crt", Key: "tls.key"},
+		{Endpoints: []string{"other:2379", "http://etcd:2379"}, InsecureSkipVerify: true},
+	} {
+		_, err := open(t, settings)
+		requireProblem(t, err, tenure.ErrInvalidArgument, "is not encrypted", "https://etcd:2379")
+	}
+}

@@ -40,7 +40,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // problem returns an error that names settings the way the operator gave them. Callers spell them as flags.
 func (s Settings) problem(class error, what, do string) *Error {
 	if s.FromVariables {
-		flags := []string{"endpoints", "cacert", "cert", "key", "user", "password-file"}
+		flags := []string{"endpoints", "cacert", "cert", "key", "user", "password-file", "insecure-skip-tls-verify"}
 
 		// The first pair keeps a text that names both from becoming "TENURE_USER or TENURE_USER".
 		names := append(make([]string, 0, 2*len(flags)+2), "--user or TENURE_USER", "TENURE_USER")

@@ -109,7 +109,7 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 	defer cancel()
 
 	// The probe uses TLS even if the client does not, to find out whether the server requires it.
-	isPlain := config == nil || strings.HasPrefix(endpoint, "http://")
+	isPlain := config == nil
 	if isPlain {
 		config = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // This only checks whether the server speaks TLS.
 	}

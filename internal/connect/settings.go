@@ -87,6 +87,14 @@ func (s Settings) check() error {
 		return s.misuse("the endpoints mix http:// and https://", "Use TLS for all of them or for none.")
 	}
 
+	// etcd's client would ignore the TLS settings, and send the password in the clear.
+	for _, endpoint := range s.Endpoints {
+		if address, isPlain := strings.CutPrefix(strings.ToLower(endpoint), "http://"); isPlain && s.usesTLS() {
+			return s.misuse(fmt.Sprintf("--endpoints: %q is not encrypted, although TLS is configured", endpoint),
+				"Write it as https://"+address+", or omit --cacert, --cert, --key and --insecure-skip-tls-verify.")
+		}
+	}
+
 	return nil
 }
 
