@@ -127,7 +127,7 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 		require(t, exitUsage, "--stale must be above 0", "--ttl must be whole seconds")
 }
 
-// The doctor reports low limits of transactions and missing permissions.
+// The doctor reports low limits of transactions. It notes that a user may only read, and does not advise more.
 func TestDoctor_ReportsLimitsAndPermissions(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.MaxTxnOps = 40 })
@@ -139,9 +139,8 @@ func TestDoctor_ReportsLimitsAndPermissions(t *testing.T) {
 		"--user", "reader", "--prefix", "/tenure/v1/other")
 	found := findings(t, r)
 	require.Contains(t, found["transactions"][0].What, "at least 32")
-	require.Equal(t, inspect.Problem, found["permissions"][0].Severity)
-	require.Contains(t, fmt.Sprint(found["permissions"][0].Do),
-		"grant-permission ROLE readwrite --prefix=true /tenure/v1/other/")
+	require.Equal(t, inspect.Note, found["permissions"][0].Severity)
+	require.Contains(t, found["permissions"][0].What, "may read, but not write")
+	require.NotContains(t, r.stdout, "grant-permission")
 	require.Equal(t, inspect.OK, found["authentication"][0].Severity)
-	require.Equal(t, exitFailure, r.status)
 }

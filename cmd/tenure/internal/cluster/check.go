@@ -52,7 +52,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 	switch {
 	case err == nil:
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
-		found.ReadOnly, _ = errors.AsType[*problem.Error](asProblem(s.Rejection(err)))
+		found.ReadOnly = true
 	case bounded.Err() != nil:
 		found.Blocked = problem.InEtcd(fmt.Sprintf("etcd responds, but needs more than %v to store a write", slowCommit),
 			"Its disks or the network between its nodes are too slow. See etcd_disk_wal_fsync_duration_seconds.")

@@ -74,8 +74,7 @@ func TestCheck_ReportsWhyWritesAreBlocked(t *testing.T) {
 	settings.User = "member"
 	found = settings.Check(t.Context(), reader)
 	require.Nil(t, found.Blocked)
-	require.Contains(t, found.ReadOnly.What, `denies user "member" permission`)
-	require.Contains(t, found.ReadOnly.Do.String(), "etcdctl role grant-permission")
+	require.True(t, found.ReadOnly)
 }
 
 func TestCheck_OutOfSpace(t *testing.T) {

@@ -296,8 +296,9 @@ func (e *examination) authentication(ctx context.Context) {
 
 // permissions reports whether the user may read and write the prefix.
 func (e *examination) permissions() {
-	if denied := e.Etcd.ReadOnly; denied != nil {
-		e.advise(inspect.Problem, "permissions", denied.What, denied.Steps()...)
+	if e.Etcd.ReadOnly {
+		e.report(inspect.Note, "permissions", "this user may read, but not write, everything under "+e.Prefix+"/",
+			"That is right for a monitor or an observer. To examine a fleet's access, run this as the fleet's user.")
 		return
 	}
 

@@ -17,7 +17,7 @@ type Etcd struct {
 	Blocked *problem.Error
 
 	// ReadOnly is set if this user has only read access, which is enough for a monitor but not for a fleet.
-	ReadOnly *problem.Error
+	ReadOnly bool
 
 	// Last is when etcd last responded. It may be zero.
 	Last time.Time
@@ -45,9 +45,9 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 		f.What = fmt.Sprintf("etcd has not responded for %v. This is how it was at %s.",
 			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
 		f.Do = append(Say("Handlers stop when their leases expire, and resume when etcd is back."), runDoctor())
-	case e.ReadOnly != nil && slices.ContainsFunc(all, lacksMembers):
-		f.What = e.ReadOnly.What + ". If the fleet runs as the same user, it cannot work."
-		f.Do = e.ReadOnly.Steps()
+	case e.ReadOnly && slices.ContainsFunc(all, lacksMembers):
+		f.What = "a group has no members, and this etcd user may only read. A fleet cannot run as the same user."
+		f.Do = Say("Give the fleet its own user: docs/etcd.md, \"Access control\".")
 	}
 
 	return f

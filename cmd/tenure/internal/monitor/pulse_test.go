@@ -40,7 +40,7 @@ func TestPulse_NeedsOnlyReadPermission(t *testing.T) {
 	found := settings.Check(t.Context(), client)
 	require.NoError(t, found.Unavailable)
 	require.Nil(t, found.Blocked)
-	require.Contains(t, found.ReadOnly.What, `user "monitor"`)
+	require.True(t, found.ReadOnly)
 	cancel()
 	following.Wait()
 }
