@@ -4,16 +4,26 @@
 #   deploy/kubernetes/certificates.sh default etcd root billing | kubectl apply -f -
 #
 # The first argument is etcd's namespace. "etcd" stands for the etcd nodes, and every other name for an etcd user. The
-# certificates are valid for a year. To renew them or add users, run this again in the same directory: its subdirectory
-# etcd-ca holds the CA's key, which must stay private.
+# certificates are valid for a year. To renew them or add users, run this again.
+#
+# The CA's key can sign a certificate for etcd's root, so it is kept away from checkouts and the contexts of image
+# builds: in ETCD_CA_DIR, which defaults to ~/.local/share/tenure/etcd-ca. Give each etcd its own, or they accept each
+# other's users.
 set -eu
 [ $# -gt 1 ] || { echo "usage: $0 NAMESPACE NAME..." >&2; exit 2; }
 namespace=$1
 shift
 umask 077
-mkdir -p etcd-ca
+ca=${ETCD_CA_DIR:-${XDG_DATA_HOME:-$HOME/.local/share}/tenure/etcd-ca}
+mkdir -p "$ca"
+cd "$ca" >/dev/null
+echo "The CA's key is in $ca. Keep it private." >&2
+# A home directory can be a checkout too.
+grep -qsx ca.key .gitignore || printf '\nca.key\n' >> .gitignore
+work=$(mktemp -d)
+trap 'rm -r "$work"' EXIT
 new="-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
-[ -e etcd-ca/ca.crt ] || openssl req -x509 $new -keyout etcd-ca/ca.key -out etcd-ca/ca.crt -subj "/CN=etcd CA" -days 3650
+[ -e ca.crt ] || openssl req -x509 $new -keyout ca.key -out ca.crt -subj "/CN=etcd CA" -days 3650
 for name; do
 	usage=clientAuth names= secret=$name-etcd-tls
 	if [ "$name" = etcd ]; then
@@ -25,13 +35,12 @@ for name; do
 	{
 		echo "extendedKeyUsage=$usage"
 		[ -z "$names" ] || echo "subjectAltName=$names"
-	} > etcd-ca/extensions
-	openssl req $new -keyout etcd-ca/tls.key -subj "/CN=$name" |
-		openssl x509 -req -CA etcd-ca/ca.crt -CAkey etcd-ca/ca.key -set_serial "0x$(openssl rand -hex 16)" -days 365 \
-			-extfile etcd-ca/extensions -out etcd-ca/tls.crt
+	} > "$work/extensions"
+	openssl req $new -keyout "$work/tls.key" -subj "/CN=$name" |
+		openssl x509 -req -CA ca.crt -CAkey ca.key -set_serial "0x$(openssl rand -hex 16)" -days 365 \
+			-extfile "$work/extensions" -out "$work/tls.crt"
 	printf -- '---\napiVersion: v1\nkind: Secret\nmetadata:\n  name: %s\ndata:\n' "$secret"
-	for file in ca.crt tls.crt tls.key; do
-		printf '  %s: %s\n' "$file" "$(openssl base64 -A -in "etcd-ca/$file")"
+	for file in ca.crt "$work/tls.crt" "$work/tls.key"; do
+		printf '  %s: %s\n' "${file##*/}" "$(openssl base64 -A -in "$file")"
 	done
-	rm etcd-ca/tls.* etcd-ca/extensions
 done

@@ -143,6 +143,7 @@ func TestCluster(t *testing.T) {
 	if state == "" {
 		t.Skip("make cluster runs this test, which needs a Kubernetes")
 	}
+	t.Setenv("ETCD_CA_DIR", t.TempDir())
 	c := &cluster{t, state, t.TempDir()}
 	deploy, err := filepath.Abs("../../deploy")
 	require.NoError(t, err)

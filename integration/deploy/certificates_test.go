@@ -28,8 +28,17 @@ func byScript(t *testing.T) (folder string) {
 	require.NoError(t, err)
 	command := testkit.Command(script, "default", "etcd", "root", "billing", "tenure-monitor")
 	command.Dir = t.TempDir()
+	home := t.TempDir()
+	command.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home}
 	out, err := command.Output()
 	require.NoError(t, err)
+
+	// The guide runs the script in a checkout, from which "git add -A" or "docker build" would take the CA's key.
+	left, err := os.ReadDir(command.Dir)
+	require.NoError(t, err)
+	require.Empty(t, left)
+	require.FileExists(t, filepath.Join(home, ".local/share/tenure/etcd-ca/ca.key"))
+
 	folder = t.TempDir()
 	for _, o := range documents(t, "certificates.sh", string(out)) {
 		writeSecret(t, folder, o.Metadata.Name, decode[core.Secret](t, o).Data)

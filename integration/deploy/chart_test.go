@@ -197,6 +197,32 @@ func TestChart_RequiresSeparateMonitorCredentials(t *testing.T) {
 	}
 }
 
+func TestChart_RejectsValuesThatExposeCredentials(t *testing.T) {
+	program, err := installHelm()
+	require.NoError(t, err)
+
+	const (
+		password    = "etcd.user=fleet,etcd.passwordSecret=login,monitor.etcd.user=monitor" //nolint:gosec // It has none.
+		certificate = "etcd.clientCertificate=true"
+	)
+
+	for _, c := range []struct{ settings, want string }{
+		{password, "needs its own user and passwordSecret"},
+		{password + ",monitor.etcd.passwordSecret=login,monitor.etcd.passwordKey=monitor", "needs its own user"},
+		{password + ",monitor.etcd.passwordSecret=own,etcd.tlsSecret=login", "also contains the fleet's password"},
+		{certificate + ",monitor.etcd.tlsSecret=tenure-etcd-tls", "needs its own tlsSecret"},
+		{"etcd.endpoints={http://etcd:2379}", "http://etcd:2379 is not encrypted"},
+		{"monitor.etcd.endpoints={http://etcd:2379}", "http://etcd:2379 is not encrypted"},
+	} {
+		out, err := testkit.Command(program, "template", "shop", "../../deploy/chart", "--set", c.settings).CombinedOutput()
+		require.Error(t, err, c.settings)
+		require.Contains(t, string(out), c.want, c.settings)
+	}
+
+	// An etcd without TLS is still possible.
+	chart(t, "--set=etcd.endpoints={http://etcd:2379},etcd.tlsSecret=")
+}
+
 // The monitor serves the host names of its ingress and any that the values add. It rejects all others.
 func TestChart_SetsMonitorAllowedHosts(t *testing.T) {
 	for _, c := range []struct{ settings, want string }{

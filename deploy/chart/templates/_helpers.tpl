@@ -113,6 +113,11 @@ capabilities:
 - name: TENURE_PREFIX
   value: {{ $etcd.prefix | quote }}
 {{- if $etcd.tlsSecret }}
+{{- range $etcd.endpoints }}
+{{- if hasPrefix "http://" (lower .) }}
+{{- fail (printf "etcd.endpoints: %s is not encrypted, although etcd.tlsSecret is set. Use https://, or set tlsSecret to \"\"." .) }}
+{{- end }}
+{{- end }}
 - name: TENURE_CACERT
   value: /etc/tenure/tls/ca.crt
 {{- if $etcd.clientCertificate }}

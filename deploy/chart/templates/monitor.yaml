@@ -1,14 +1,20 @@
 {{- if .Values.monitor.enabled }}
 {{- $m := .Values.monitor }}
+{{- $etcd := mergeOverwrite (deepCopy .Values.etcd) $m.etcd }}
 {{- if .Values.fleet.enabled }}
-{{- if and .Values.etcd.user (not (hasKey $m.etcd "user")) }}
-{{- fail "monitor.etcd needs user and passwordSecret: a separate, read-only user. The fleet's user can also write." }}
+{{- /* A pod can read all keys of the Secrets that it mounts. */}}
+{{- $fleet := .Values.etcd }}
+{{- if and $fleet.user $etcd.user (or (eq $etcd.user $fleet.user) (eq $etcd.passwordSecret $fleet.passwordSecret)) }}
+{{- fail "monitor.etcd needs its own user and passwordSecret: a separate, read-only user. The fleet's user can also write." }}
 {{- end }}
-{{- if and .Values.etcd.clientCertificate (not (hasKey $m.etcd "tlsSecret")) }}
-{{- fail "monitor.etcd needs tlsSecret: the certificate of a separate, read-only user. The fleet's user can also write." }}
+{{- if and $fleet.clientCertificate (eq $etcd.tlsSecret $fleet.tlsSecret) }}
+{{- fail "monitor.etcd needs its own tlsSecret: the certificate of a separate, read-only user. The fleet's user can also write." }}
+{{- end }}
+{{- if and $fleet.user $etcd.tlsSecret (eq $etcd.tlsSecret $fleet.passwordSecret) }}
+{{- fail (printf "monitor.etcd needs its own tlsSecret: %s also contains the fleet's password." $etcd.tlsSecret) }}
 {{- end }}
 {{- end }}
-{{- $of := dict "root" . "part" "monitor" "of" $m "etcd" (mergeOverwrite (deepCopy .Values.etcd) $m.etcd) }}
+{{- $of := dict "root" . "part" "monitor" "of" $m "etcd" $etcd }}
 {{- $name := include "tenure.name" $of }}
 apiVersion: v1
 kind: Service
