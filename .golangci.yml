@@ -84,6 +84,9 @@ linters:
             - github.com/prometheus/client_golang/prometheus
             - github.com/prometheus/client_model/go
             - github.com/tenure-go/tenure$
+            - github.com/tenure-go/tenure/internal
+            - go.uber.org/zap
+            - golang.org/x/sync
         eventhubs:
           list-mode: strict
           files:

@@ -52,9 +52,9 @@ func TestAPI_ContextsCarryNoDependencies(t *testing.T) {
 	}
 
 	require.ElementsMatch(t, []string{
-		"internal/defaults",          // of an etcd client
-		"cmd/tenure/internal/limits", // the connection of an HTTP request
-		"cmd/tenure/internal/serve",  // the same
+		"internal/defaults",         // of an etcd client
+		"internal/connlimit",        // the connection of an HTTP request
+		"cmd/tenure/internal/serve", // the same
 	}, found)
 }
 

@@ -48,7 +48,7 @@ func layers() []layer {
 		{"Leases and locks", []string{"lease", "internal/etcdrpc", "internal/identity", "internal/starvation"}},
 		{"Types and helpers", []string{
 			".", "internal/validate", "internal/trim", "internal/retry", "internal/defaults", "internal/timelimit",
-			"internal/loglimit", "internal/redact", "internal/shell", "internal/metrics",
+			"internal/loglimit", "internal/redact", "internal/shell", "internal/connlimit", "internal/metrics",
 		}},
 	}
 }

@@ -4,9 +4,13 @@ Package health serves /healthz, /readyz and /metrics for the members, consumers 
 Start serving before the program connects to etcd. Otherwise an etcd outage at startup fails the liveness probe, and the
 process is restarted in a loop. examples/service in the repository is a complete program.
 
-	probes := health.NewHandler(nil)
-	server := &http.Server{Addr: ":9090", Handler: probes, ReadHeaderTimeout: 5 * time.Second}
-	... start the server, connect to etcd, create the consumer ...
+	probes, err := health.Listen(":9090", nil)
+	if err != nil {
+		return err
+	}
+	defer probes.Close()
+
+	... connect to etcd, create the consumer ...
 	if err := probes.Add("orders", c); err != nil {
 		return err
 	}
@@ -21,10 +25,10 @@ The probes send no requests to etcd. They respond with 200 and "ok", or with 503
   - /readyz fails until the first [Checker] is added, and while any of them is not ready. A member is not ready if it
     has not joined its group, has no lease, is leaving, or none of its handlers has proved healthy yet. So a rollout of
     a program that always fails stops at the first pod. A job that is done is ready. A job that has failed is not, until
-    [Handler.Remove] is called.
+    [Server.Remove] is called.
   - /metrics serves the metrics of all checkers and of [Options].Gatherer. A member's metrics have the label "group".
 
-The handler does not authenticate clients, so do not serve it on a public port. Its responses can name groups,
+The server does not authenticate clients, so do not expose it to the Internet. Its responses can name groups,
 partitions, the etcd user and credential files. They never quote the errors of handlers.
 */
 package health

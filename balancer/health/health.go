@@ -39,6 +39,9 @@ type Options struct {
 
 // Handler serves GET /healthz, /readyz and /metrics, and responds to other paths with 404. It is safe for concurrent
 // use.
+//
+// Most programs should call [Listen] instead. A program that mounts a Handler in its own server must do what a [Server]
+// does: limit the number of connections, the size of headers and the time for each request, and check the Host header.
 type Handler struct {
 	routes   *http.ServeMux
 	registry *prometheus.Registry // has the metrics of the checkers

@@ -3,12 +3,15 @@ package health
 import (
 	"bytes"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/tenure-go/tenure/internal/connlimit"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // metricsMaxAge is how long collected metrics are reused for other requests.
@@ -19,7 +22,7 @@ const metricsMaxAge = 200 * time.Millisecond
 // metrics.
 func newMetrics(checkers *prometheus.Registry, own prometheus.Gatherer) http.Handler {
 	var (
-		encoding sync.Mutex // also guards the result of the latest Gather, below
+		encoding = semaphore.NewWeighted(1) // also guards the result of the latest Gather, below
 		gathered time.Time
 		families []*dto.MetricFamily
 		failure  error
@@ -36,13 +39,22 @@ func newMetrics(checkers *prometheus.Registry, own prometheus.Gatherer) http.Han
 
 	handler := promhttp.HandlerFor(latest, promhttp.HandlerOpts{Registry: checkers})
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+		// If requests kept waiting after their connections were closed, a flood would pile them up here.
+		ctx := request.Context()
+		if encoding.Acquire(ctx, 1) != nil {
+			http.Error(response, "the request was canceled", http.StatusServiceUnavailable)
+			return
+		}
+
 		encoded := &bufferedResponse{ResponseWriter: response}
 		func() {
-			encoding.Lock()
-			defer encoding.Unlock()
+			defer encoding.Release(1)
 
 			handler.ServeHTTP(encoded, request)
 		}()
+
+		connlimit.Charge(ctx, encoded.body.Cap())
+		defer connlimit.Charge(ctx, 0)
 
 		// The client may have disconnected.
 		_, _ = response.Write(encoded.body.Bytes())

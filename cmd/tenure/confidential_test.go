@@ -22,7 +22,6 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -111,7 +110,8 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 
 // routes returns the patterns of all routes of the monitor, which include those of members.
 func routes() []string {
-	return slices.AppendSeq(slices.Collect(maps.Keys(new(status.Server).Routes())), maps.Keys(new(monitor.Page).Routes()))
+	ofMembers := []string{"GET /metrics", "GET /healthz", "GET /readyz"}
+	return slices.AppendSeq(ofMembers, maps.Keys(new(monitor.Page).Routes()))
 }
 
 // survey is two monitors and groups named fails/NAME, whose members have status ports.
@@ -173,7 +173,7 @@ func (s *survey) join(
 	member, err := balancer.New(s.client, group, source, handler, options)
 	require.NoError(t, err)
 	a := &app{log: zap.NewNop()}
-	server, err := a.serveStatus(t.Context(), statusFlags{metricsAddr: "127.0.0.1:0"})
+	server, err := a.serveStatus(statusFlags{metricsAddr: "127.0.0.1:0"})
 	require.NoError(t, err)
 	t.Cleanup(server.Close)
 	server.SetSource(memberStatus(member))

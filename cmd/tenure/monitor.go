@@ -88,7 +88,7 @@ func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag strin
 	}
 
 	// Listen before connecting, so that probes get a response while the monitor waits for etcd.
-	served, err := a.serveStatus(ctx, f.statusFlags)
+	served, err := a.serveStatus(f.statusFlags)
 	if err != nil {
 		return err
 	}

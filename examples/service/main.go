@@ -12,15 +12,12 @@ import (
 	"encoding/json"
 	"errors"
 	"log"
-	"net"
-	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -38,35 +35,20 @@ func main() {
 	}
 }
 
-// run serves the probes from before the connection to etcd until after the drain.
+// run returns when ctx is canceled, the current calls have returned, and their checkpoints are stored.
 func run(ctx context.Context) error {
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", cmp.Or(os.Getenv("TENURE_METRICS_ADDR"), "localhost:0"))
-	if err != nil {
-		return err
-	}
-	probes := health.NewHandler(nil)
-	server := &http.Server{Handler: probes, ReadTimeout: 30 * time.Second, WriteTimeout: 30 * time.Second}
-
-	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error {
-		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			return err
-		}
-		return nil
-	})
-	tasks.Go(func() error {
-		defer func() { _ = server.Close() }()
-		return consume(ctx, probes)
-	})
-	return tasks.Wait()
-}
-
-// consume returns when ctx is canceled, the current calls have returned, and their checkpoints are stored.
-func consume(ctx context.Context, probes *health.Handler) error {
 	var logger *zap.Logger // nil writes warnings and errors as text
 	if os.Getenv("TENURE_LOG_FORMAT") == "json" {
 		logger = zap.Must(zap.NewProduction(zap.AddStacktrace(zap.PanicLevel)))
 	}
+
+	// The probes respond from before the connection to etcd until after the drain.
+	address := cmp.Or(os.Getenv("TENURE_METRICS_ADDR"), "localhost:0")
+	probes, err := health.Listen(address, &health.ServerOptions{Logger: logger})
+	if err != nil {
+		return err
+	}
+	defer probes.Close()
 
 	etcd, err := etcdenv.Connect(ctx, &etcdenv.Options{Logger: logger}) // waits for etcd
 	if errors.Is(err, context.Canceled) {

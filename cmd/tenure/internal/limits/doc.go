@@ -2,6 +2,6 @@
 // length of a line, and the text that it gets into the log. Unauthenticated clients therefore cannot exhaust the
 // process's memory and file descriptors.
 //
-// A server counts its connections with [Connections]. If all its clients must authenticate, it also uses [NewGate], so
-// that the others never reach it.
+// If all clients of a server must authenticate, it uses [NewGate], so that the others never reach it. Package connlimit
+// counts the connections that do.
 package limits

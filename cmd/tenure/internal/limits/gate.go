@@ -17,6 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
+	"github.com/tenure-go/tenure/internal/connlimit"
 )
 
 var (
@@ -46,7 +47,7 @@ type gate struct {
 	net.Listener
 
 	config   GateConfig
-	waiting  *Connections
+	waiting  *connlimit.Connections
 	parsing  sync.Mutex // held while a parsed header is in memory
 	accepted chan accepted
 	closed   chan struct{} // closed once the gate holds no connection
@@ -66,7 +67,7 @@ func NewGate(ctx context.Context, listener net.Listener, config GateConfig) net.
 	g := &gate{
 		Listener: listener,
 		config:   config,
-		waiting:  NewConnections(config.MaxWaiting),
+		waiting:  connlimit.New(config.MaxWaiting),
 		accepted: make(chan accepted),
 		closed:   make(chan struct{}),
 	}
@@ -124,7 +125,7 @@ func (g *gate) run(ctx context.Context) {
 
 		// The others wait for the rest of their headers, and may be evicted meanwhile.
 		evict := func() { _ = conn.Close() }
-		uncount := g.waiting.Add(networkOf(conn.RemoteAddr()), evict)
+		uncount := g.waiting.Add(connlimit.NetworkOf(conn.RemoteAddr()), evict)
 		waiters.Go(func() error {
 			defer context.AfterFunc(ctx, evict)()
 
@@ -220,7 +221,7 @@ func (g *gate) finish(ctx context.Context, conn net.Conn, header []byte, isAdmit
 
 	// This fails only if the connection is closed, and then the server's read fails too.
 	_ = conn.SetDeadline(time.Time{})
-	setBuffers(conn)
+	connlimit.SetBuffers(conn)
 	g.deliver(ctx, accepted{conn: &admitted{Conn: conn, unread: header}})
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
+	"github.com/tenure-go/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
@@ -102,7 +102,7 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 	ctx, cancel := context.WithTimeout(request.Context(), historyTimeout)
 	defer cancel()
 
-	body, err := h.get(ctx, limits.ClientOf(ctx), key)
+	body, err := h.get(ctx, connlimit.ClientOf(ctx), key)
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return

@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/authfail"
+	"github.com/tenure-go/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/timelimit"
@@ -101,7 +102,7 @@ type Hubs struct {
 	cancel      context.CancelFunc
 	running     sync.WaitGroup // the goroutines of Start and Close
 
-	unknown    *limits.Connections // queries of hubs without a group
+	unknown    *connlimit.Connections // queries of hubs without a group
 	unknownLog *zap.Logger
 
 	mu   sync.Mutex
@@ -142,7 +143,7 @@ func NewHubs(ctx context.Context, credentials Credentials, groups *Groups, log *
 		log:         log,
 		ctx:         ctx,
 		cancel:      cancel,
-		unknown:     limits.NewConnections(maxUnknownHubs),
+		unknown:     connlimit.New(maxUnknownHubs),
 		// Each logger is rate-limited separately, so requests for invented hubs cannot drown the warnings of real ones.
 		unknownLog: log.Named("unknown"),
 		hubs:       make(map[hubName]*hub),
@@ -172,7 +173,7 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 		if hasGroup {
 			h.query(h.ctx, entry, &entry.authFailures, h.log)
 		} else {
-			h.queryUnknown(limits.ClientOf(ctx), entry)
+			h.queryUnknown(connlimit.ClientOf(ctx), entry)
 		}
 	}
 

@@ -17,9 +17,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -122,8 +122,8 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 	}
 
 	now := p.latest(group)
-	limits.Charge(request.Context(), len(now.text))
-	defer limits.Charge(request.Context(), 0)
+	connlimit.Charge(request.Context(), len(now.text))
+	defer connlimit.Charge(request.Context(), 0)
 
 	response.Header().Set("Content-Type", "application/json")
 	response.Header().Set("Content-Encoding", "gzip")

@@ -2,20 +2,10 @@
 package pipes
 
 import (
-	"math"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
-
-// MaxFiles returns this process's limit on open files.
-func MaxFiles() int {
-	var limit unix.Rlimit
-
-	// It cannot fail.
-	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
-	return int(min(uint64(limit.Cur), math.MaxInt32)) //nolint:unconvert // It is signed on some systems.
-}
 
 // Control calls f with the descriptor of an open file. Unlike [os.File.Fd], it does not make the descriptor blocking.
 func Control(file syscall.Conn, f func(fd int)) {

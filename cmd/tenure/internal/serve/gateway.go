@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
+	"github.com/tenure-go/tenure/internal/connlimit"
 )
 
 const (
@@ -192,7 +193,7 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 		DisableGeneralOptionsHandler: true,
 	}
 
-	limit := limits.NewConnections(maxGatewayConnections)
+	limit := connlimit.New(maxGatewayConnections)
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		state := &blobConnection{uncount: limit.Add(netip.Prefix{}, func() { _ = conn.Close() })}
 		g.connections.Store(conn, state)

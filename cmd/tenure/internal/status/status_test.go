@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -23,27 +22,31 @@ import (
 func TestServer_UnhealthyAfterPersistentAuthFailures(t *testing.T) {
 	t.Parallel()
 	var rejections authfail.Log
-	server, err := Listen(t.Context(), "localhost:0", nil, &rejections, zap.NewNop())
+	server, err := Listen("localhost:0", nil, &rejections, zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: prometheus.NewRegistry(), Ready: func() error { return nil }})
-	probe := func() *httptest.ResponseRecorder {
-		response := httptest.NewRecorder()
-		server.health.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/healthz", nil))
-		return response
-	}
+
 	synctest.Test(t, func(*testing.T) {
 		rejections.Rejected("the lease", errors.New("the password is wrong"))
-		require.Equal(t, http.StatusOK, probe().Code)
+		require.NoError(t, process{server: server}.Alive(t.Context()))
 		<-time.After(authfail.Limit)
 		rejections.Rejected("the lease", errors.New("the password is wrong"))
 	})
-	response := probe()
-	require.Equal(t, http.StatusServiceUnavailable, response.Code)
-	require.Contains(t, response.Body.String(), "the lease has been refused since")
-	require.Contains(t, response.Body.String(), "the password is wrong")
+
+	probe := func() string {
+		response, err := http.Get(server.URL() + "/healthz")
+		require.NoError(t, err)
+		defer response.Body.Close() //nolint:errcheck // It was only read.
+
+		body, err := io.ReadAll(response.Body)
+		require.NoError(t, err)
+		return response.Status + ": " + string(body)
+	}
+	require.Regexp(t, "^503 .*the lease has been refused since .*the password is wrong", probe())
+
 	rejections.Accepted("the lease")
-	require.Equal(t, http.StatusOK, probe().Code)
+	require.Equal(t, "200 OK: ok\n", probe())
 }
 
 // brokenCollector panics for each request.
@@ -56,7 +59,7 @@ func (brokenCollector) Collect(chan<- prometheus.Metric) { panic("a defect") }
 // A panic while serving a request fails only that request.
 func TestServer_PanicFailsOneRequest(t *testing.T) {
 	t.Parallel()
-	server, err := Listen(t.Context(), "localhost:0", nil, new(authfail.Log), zap.NewNop())
+	server, err := Listen("localhost:0", nil, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: brokenCollector{}, Ready: func() error { return nil }, Page: http.HandlerFunc(
@@ -83,7 +86,7 @@ func TestServer_PanicFailsOneRequest(t *testing.T) {
 // Concurrent requests for metrics share one collection.
 func TestServer_SharesCollectionOfMetrics(t *testing.T) {
 	t.Parallel()
-	server, err := Listen(t.Context(), "localhost:0", nil, new(authfail.Log), zap.NewNop())
+	server, err := Listen("localhost:0", nil, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	var collections atomic.Int32

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
+	"github.com/tenure-go/tenure/internal/connlimit"
 )
 
 // workerPipe is a pipe between the supervisor and a worker. On Linux, the worker's children can also open their end
@@ -53,7 +54,7 @@ func newWorkerPipe(workerReads bool) (workerPipe, error) {
 // left its worker's process group may still open the old path, and must not reach another worker's pipe.
 func toHighDescriptor(file *os.File) (moved *os.File, fd int, err error) {
 	// Other files get the lowest free number. FilesFor makes sure that the upper half always has room.
-	half := min(pipes.MaxFiles(), 1<<16) / 2
+	half := min(connlimit.MaxFiles(), 1<<16) / 2
 	pipes.Control(file, func(old int) {
 		fd, err = unix.FcntlInt(uintptr(old), unix.F_DUPFD_CLOEXEC, half+rand.IntN(half))
 		if err != nil {

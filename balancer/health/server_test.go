@@ -1,4 +1,4 @@
-package status
+package health
 
 import (
 	"io"
@@ -12,11 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
-	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/authfail"
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/connlimit"
 )
 
 // memoryListener accepts in-memory connections, so that tests can use a fake clock.
@@ -80,7 +79,7 @@ func TestServer_ClosesSlowConnections(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				listener := &memoryListener{waiting: make(chan net.Conn)}
-				server := serve(t.Context(), listener, nil, new(authfail.Log), zap.NewNop())
+				server := serve(listener, &ServerOptions{})
 				defer server.Close()
 				ours, theirs := net.Pipe()
 				var sending sync.WaitGroup
@@ -110,18 +109,17 @@ func TestServer_ClosesSlowConnections(t *testing.T) {
 // Probes get a response while other clients hold many connections open.
 func TestServer_IdleClientsDoNotBlockProbes(t *testing.T) {
 	t.Parallel()
-	server, err := Listen(t.Context(), "127.0.0.1:0", nil, new(authfail.Log), zap.NewNop())
+	server, err := Listen("127.0.0.1:0", nil)
 	require.NoError(t, err)
 	defer server.Close()
-	server.SetSource(Source{Metrics: prometheus.NewRegistry()})
-	address := strings.TrimPrefix(server.URL(), "http://")
-	for range 2 * connectionLimit {
+	address := server.Addr().String()
+	for range 2 * connlimit.ForProbes {
 		silent, err := net.Dial("tcp", address)
 		require.NoError(t, err)
 		defer silent.Close() //nolint:errcheck // The server may have closed it.
 	}
 	began := time.Now()
-	response, err := http.Get(server.URL() + "/healthz")
+	response, err := http.Get("http://" + address + "/healthz")
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())
 	require.Equal(t, http.StatusOK, response.StatusCode)
@@ -165,4 +163,14 @@ func TestServer_AcceptsOnlyKnownHosts(t *testing.T) {
 			require.Equal(t, test.ok, response.Code == http.StatusOK, response.Body)
 		})
 	}
+}
+
+func TestListen_ReportsAllInvalidArguments(t *testing.T) {
+	t.Parallel()
+
+	_, err := Listen("", &ServerOptions{AllowedHosts: []string{"*.example.com", "orders.example.com:9090"}})
+
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	require.ErrorContains(t, err, "HOST:PORT")
+	require.ErrorContains(t, err, "AllowedHosts[1]")
 }

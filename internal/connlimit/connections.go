@@ -1,4 +1,5 @@
-package limits
+// Package connlimit limits the connections of a server and the memory for them, fairly among its clients.
+package connlimit
 
 import (
 	"cmp"
@@ -9,9 +10,10 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-
-	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 )
+
+// ForProbes is the limit of a server of probes and metrics. It is enough for Prometheus and several browsers too.
+const ForProbes = 128
 
 // bytesPerConnection is the memory budget of one connection. A connection that needs more counts as several, so a limit
 // of 128 connections is also a limit of 32 MiB.
@@ -40,15 +42,15 @@ type connection struct {
 	count  int // how many connections it counts as; 0 once closed
 }
 
-// NewConnections returns a limit of this many connections, reduced by [ClampConnections].
-func NewConnections(connections int) *Connections {
-	return newConnections(ClampConnections(connections))
+// New returns a limit of this many connections, reduced by [Clamp].
+func New(connections int) *Connections {
+	return newConnections(Clamp(connections))
 }
 
 func newConnections(connections int) *Connections { return &Connections{max: connections} }
 
-// ClampConnections caps a number of connections at a quarter of the process's file descriptor limit.
-func ClampConnections(connections int) int { return min(connections, max(1, pipes.MaxFiles()/4)) }
+// Clamp caps a number of connections at a quarter of the process's file descriptor limit.
+func Clamp(connections int) int { return min(connections, max(1, MaxFiles()/4)) }
 
 // Add counts a connection until remove is called. If that exceeds the limit, Add evicts a connection by calling its
 // closeConnection, which must not block.
@@ -105,28 +107,37 @@ func (c *connection) resize(count int) {
 // connectionKey is the key of a connection in the context of its HTTP requests.
 type connectionKey struct{}
 
-// Attach makes an HTTP server count its connections.
+// Attach makes an HTTP server count its connections. An eviction cancels the context of the connection's request. The
+// server must have no BaseContext that can be canceled, because that would keep the contexts of closed connections.
 func (l *Connections) Attach(server *http.Server) {
 	var open sync.Map
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
-		setBuffers(conn)
-		added := l.add(networkOf(conn.RemoteAddr()), func() { _ = conn.Close() })
+		SetBuffers(conn)
+
+		// The server does not always notice that a connection is closed while its handler runs. If that handler kept
+		// waiting, evicted requests would pile up.
+		ctx, cancel := context.WithCancel(ctx)
+		added := l.add(NetworkOf(conn.RemoteAddr()), func() {
+			cancel()
+			_ = conn.Close()
+		})
 		open.Store(conn, added)
 
 		return context.WithValue(ctx, connectionKey{}, added)
 	}
 
 	server.ConnState = func(conn net.Conn, state http.ConnState) {
-		if ended, found := open.Load(conn); found && state == http.StateClosed {
+		hasEnded := state == http.StateClosed || state == http.StateHijacked
+		if ended, found := open.Load(conn); found && hasEnded {
 			open.Delete(conn)
 			ended.(*connection).remove() //nolint:forcetypeassert // It has only connections.
 		}
 	}
 }
 
-// setBuffers sets the size of a connection's kernel buffers. By default, the kernel buffers megabytes for a client that
+// SetBuffers sets the size of a connection's kernel buffers. By default, the kernel buffers megabytes for a client that
 // does not read, and charges them to the container.
-func setBuffers(conn net.Conn) {
+func SetBuffers(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		// This fails only if the connection is already closed.
 		_ = errors.Join(tcp.SetReadBuffer(socketBuffer), tcp.SetWriteBuffer(socketBuffer))
@@ -156,9 +167,9 @@ func Charge(ctx context.Context, bytes int) {
 	}
 }
 
-// networkOf returns the addresses that count as the same client. That is a single address, or a /64 of public IPv6
+// NetworkOf returns the addresses that count as the same client. That is a single address, or a /64 of public IPv6
 // addresses, because a machine usually has a whole /64. All clients on this machine count as one.
-func networkOf(client net.Addr) netip.Prefix {
+func NetworkOf(client net.Addr) netip.Prefix {
 	tcp, ok := client.(*net.TCPAddr)
 	if !ok {
 		// Only an in-memory connection has no TCP address.

@@ -1,4 +1,4 @@
-package limits
+package connlimit
 
 import (
 	"context"
@@ -19,7 +19,7 @@ func TestConnections_EvictsOldestOfLargestClient(t *testing.T) {
 	add := func(name, address string) (remove func()) {
 		from, err := net.ResolveTCPAddr("tcp", address)
 		require.NoError(t, err)
-		return limit.Add(networkOf(from), func() { closed = append(closed, name) })
+		return limit.Add(NetworkOf(from), func() { closed = append(closed, name) })
 	}
 	add("probe", "10.0.0.1:1")
 	remove := add("removed", "10.0.0.2:1")
@@ -49,7 +49,7 @@ func TestConnections_LoopbackIsOneClient(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:1", "[::1]:2", "127.0.0.9:3", "[::ffff:127.0.0.1]:4"} {
 		from, err := net.ResolveTCPAddr("tcp", address)
 		require.NoError(t, err)
-		limit.Add(networkOf(from), func() { closed = append(closed, address) })
+		limit.Add(NetworkOf(from), func() { closed = append(closed, address) })
 	}
 	require.Equal(t, []string{"127.0.0.1:1", "[::1]:2"}, closed)
 }
@@ -60,7 +60,7 @@ func TestConnections_WeightedByMemory(t *testing.T) {
 	limit := newConnections(10)
 	var closed []string
 	open := func(name string) context.Context {
-		return context.WithValue(t.Context(), connectionKey{}, limit.add(networkOf(&net.TCPAddr{}), func() {
+		return context.WithValue(t.Context(), connectionKey{}, limit.add(NetworkOf(&net.TCPAddr{}), func() {
 			closed = append(closed, name)
 		}))
 	}
