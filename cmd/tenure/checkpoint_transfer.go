@@ -405,6 +405,10 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 	}
 
 	return a.withAnyGroup(ctx, called, func(s *groupScope) error {
+		// The file may have completed the name, and an export has whatever was in etcd.
+		s.called = args[0]
+		s.trustedNamespace = group.Namespace
+
 		if !f.anyGroup {
 			return work(s)
 		}
