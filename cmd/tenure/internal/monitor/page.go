@@ -3,6 +3,7 @@ package monitor
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"crypto/sha256"
 	"embed"
 	"errors"
@@ -121,7 +122,12 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 		}
 	}
 
-	now := p.latest(group)
+	now, isWanted := p.latest(request.Context(), group)
+	if !isWanted {
+		http.Error(response, "the request was canceled", http.StatusServiceUnavailable)
+		return
+	}
+
 	connlimit.Charge(request.Context(), len(now.text))
 	defer connlimit.Charge(request.Context(), 0)
 
@@ -133,15 +139,20 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 	http.ServeContent(response, request, "", time.Time{}, bytes.NewReader(now.text))
 }
 
-// latest returns the state of one of the groups, or of all for the zero value.
-func (p *Page) latest(group tenure.Group) state {
+// latest returns the state of one of the groups, or of all for the zero value. It returns false if ctx is canceled.
+func (p *Page) latest(ctx context.Context, group tenure.Group) (state, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// If we still worked for requests whose connections were evicted, a flood would pile them up at the mutex.
+	if ctx.Err() != nil {
+		return state{}, false
+	}
 
 	etcd := p.Pulse.State()
 	now := state{at: time.Now(), updates: p.Groups.count(), since: etcd.Since}
 	if last := p.states[group]; last.isValid(now) {
-		return last
+		return last, true
 	}
 
 	shown := p.content(group, etcd, now.at)
@@ -162,7 +173,7 @@ func (p *Page) latest(group tenure.Group) state {
 		p.states[group] = now
 	}
 
-	return now
+	return now, true
 }
 
 func writeJSON(response http.ResponseWriter, value any) {

@@ -373,18 +373,25 @@ func TestPage_SharesStatePerGroup(t *testing.T) {
 	all := NewGroups()
 	page := &Page{Groups: all, Pulse: NewPulse(nil), Hubs: new(Hubs)}
 	page.states = make(map[tenure.Group]state)
-	page.latest(invented(1))
+	latest := func(group tenure.Group) state {
+		now, isWanted := page.latest(t.Context(), group)
+		require.True(t, isWanted)
+
+		return now
+	}
+
+	latest(invented(1))
 	require.Empty(t, page.states)
 	update := func(owner string) state {
 		all.Update(&groups.Snapshot{
 			Group: hubGroup, Ownerships: map[string]tenure.Ownership{"0": {PartitionID: "0", OwnerID: owner}},
 		}, time.Now())
 		<-time.After(maxCacheTime)
-		return page.latest(hubGroup)
+		return latest(hubGroup)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		first := update("a")
-		require.Equal(t, first, page.latest(hubGroup))
+		require.Equal(t, first, latest(hubGroup))
 		require.NotEqual(t, first.etag, update("b").etag)
 	})
 }
