@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -56,6 +57,25 @@ func TestAPI_ContextsCarryNoDependencies(t *testing.T) {
 		"internal/connlimit",        // the connection of an HTTP request
 		"cmd/tenure/internal/serve", // the same
 	}, found)
+}
+
+// A name that is formatted into a command line would be executed when an operator pastes it.
+func TestAPI_OnlyPackageShellBuildsCommands(t *testing.T) {
+	t.Parallel()
+
+	formatsCommand := regexp.MustCompile(`'%[sv]'|(tenure|etcdctl)( [a-z-]+)+ ('|%[svq]|"$)`)
+	for name, file := range parseProduct(t) {
+		// The command's help mentions commands in prose. TestAdvice_TextsContainNoCommands checks its advice.
+		if strings.HasPrefix(name, "cmd/") {
+			continue
+		}
+
+		for node := range ast.Preorder(file) {
+			if literal, ok := node.(*ast.BasicLit); ok {
+				require.NotRegexp(t, formatsCommand, literal.Value, "%s: use package shell", name)
+			}
+		}
+	}
 }
 
 // Whatever our own stream needs from a consumer, other people's streams need too.

@@ -71,7 +71,7 @@ func TestReset_ToMirrorRepeatsNothing(t *testing.T) {
 
 		// The consumer cannot know which of the topics the number is meant for.
 		w.start(newTopic("new", 0, 809), w.each(nil), options{})
-		require.Contains(t, w.awaitPause(), "--to sequence:799 --generation 'new'")
+		require.Contains(t, w.awaitPause(), "--to sequence:799 --generation new")
 
 		// Resuming the partition does not tell it.
 		w.resume()

@@ -46,7 +46,7 @@ func TestEventSkip_WorkerWithOffsetsRepeatsNothing(t *testing.T) {
 			"tenure checkpoint reset local/orders/billing 1 --to sequence:4,offset:OFFSET --endpoints "+f.endpoints+"\n")
 	f.operate("event skip orders/billing 1 4").
 		require(t, exitUsage,
-			"tenure checkpoint reset local/orders/billing 1 --force --to offset:OFFSET --endpoints "+f.endpoints+"\n")
+			"tenure checkpoint reset orders/billing 1 --force --to offset:OFFSET --endpoints "+f.endpoints+"\n")
 
 	// The operator follows the advice, and each worker continues after the event.
 	f.operate("event skip orders/billing 0 4 --offset 4").require(t, exitOK)
@@ -164,7 +164,7 @@ func TestEventSkip_AdvisesSourceOnlyForHub(t *testing.T) {
 	s := see(t)
 
 	s.command("event", "skip", "orders/billing", "3", "0").
-		require(t, exitUsage, "tenure checkpoint reset local/orders/billing 3 --force --to sequence:0\n")
+		require(t, exitUsage, "tenure checkpoint reset orders/billing 3 --force --to sequence:0\n")
 	s.command("event", "skip", "orders/$Default", "0", "0").
-		require(t, exitUsage, "$default' 0 --force --to sequence:0 --source eventhubs\n")
+		require(t, exitUsage, "'orders/$Default' 0 --force --to sequence:0 --source eventhubs\n")
 }

@@ -126,7 +126,7 @@ func TestGeneration_MoveToMirrorRepeatsNothing(t *testing.T) {
 	// The mirror lacks the first 20 events, so the last one that was applied has the number 79 there. The operator omits
 	// the generation, so the partition is paused, with advice.
 	h.reset(tenure.At(79))
-	require.Contains(t, h.tryConsumeUpTo("mirror", 89), "--to sequence:79 --generation 'mirror'")
+	require.Contains(t, h.tryConsumeUpTo("mirror", 89), "--to sequence:79 --generation mirror")
 
 	// The operator follows it, and only the mirror's ten new events are applied.
 	h.reset(tenure.At(79).WithGeneration("mirror"))

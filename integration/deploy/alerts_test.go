@@ -62,6 +62,28 @@ func TestAlerts_FireOnlyForExpectedSeries(t *testing.T) {
 	require.Equal(t, want, got)
 }
 
+// Prometheus cannot quote a label for a shell, so no text has both a command and a label.
+func TestAlerts_PutNoLabelsIntoCommands(t *testing.T) {
+	text, err := os.ReadFile("../../deploy/chart/files/alerts.yaml")
+	require.NoError(t, err)
+
+	var file struct {
+		Groups []struct {
+			Rules []struct{ Annotations map[string]string }
+		}
+	}
+	require.NoError(t, yaml.Unmarshal(text, &file))
+	require.NotEmpty(t, file.Groups)
+
+	for _, group := range file.Groups {
+		for _, rule := range group.Rules {
+			for _, annotation := range rule.Annotations {
+				require.NotRegexp(t, `(?is)\b(tenure|etcdctl|kubectl) .*labels`, annotation)
+			}
+		}
+	}
+}
+
 // A job that is done raises no alert, although its group has no members any more.
 func TestAlerts_IgnoreFinishedJob(t *testing.T) {
 	program, endpoints := build(t), strings.Join(etcdtest.Start(t).Endpoints(), ",")

@@ -60,3 +60,17 @@ func TestFindings_CommandsNameTheListedPartitions(t *testing.T) {
 	require.Equal(t, "tenure partition retry local/orders/billing 0 1 2 3 4 5 6 7", found[0].Do[0].Command)
 	require.Equal(t, "tenure partition show local/orders/billing 0", found[0].Do[1].Command)
 }
+
+// If a command were wrapped like prose, a shell would run the partition ID at the start of the second line.
+func TestPage_ContinuesCommandInOwnersError(t *testing.T) {
+	t.Parallel()
+
+	page := &Page{Width: 48}
+	page.Linef("it has gone back, run: tenure checkpoint truncate local/a/b 'in/a. b.log' --after N. Then resume")
+
+	require.Equal(t, `it has gone back, run:
+  tenure checkpoint truncate local/a/b \
+    'in/a. b.log' --after N
+Then resume
+`, page.String())
+}
