@@ -26,3 +26,20 @@ func TestShort_HidesSecretsOfThisProcess(t *testing.T) {
 
 	require.Equal(t, "cannot use *** here", Short("cannot use "+password+" here", 100))
 }
+
+func TestEnvironment_KnownSecretDisablesNoPattern(t *testing.T) {
+	t.Parallel()
+
+	e := NewEnvironment([]string{"DB_SECRET=Server=a;User=b;Password=zzzzzzzz"})
+	require.NotContains(t, e.Hide("Server=x;Password=fromVault9"), "fromVault9")
+}
+
+// Each encoder leaves other characters as they are.
+func TestEnvironment_HidesAnyURLEncoding(t *testing.T) {
+	t.Parallel()
+
+	e := NewEnvironment([]string{"DB_PASSWORD=k7@Q!x#2(m,"})
+	for _, encoded := range []string{"k7%40Q!x%232(m%2C", "k7%40Q%21x%232%28m,", "k7@Q!x%232(m%2c"} {
+		require.Equal(t, "with *** here", e.Hide("with "+encoded+" here"))
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"unicode/utf8"
@@ -23,7 +24,7 @@ const (
 	keyKinds = `(?:access|account|api|secret|private)[_-]?key`
 
 	// inSetting matches NAME=VALUE in a connection string or a query.
-	inSetting = `(?:` + keyKinds + `|signature|\bsig|password|passwd|pwd|secret|token) *= *` +
+	inSetting = `(?:` + keyKinds + `|signature|\bsig|password|passwd|passphrase|pwd|secret|token) *= *` +
 		`(?:\\?"([^"\\]+)|\\?'([^"'\\]+)|([^\s;&"'\\]+))`
 
 	// inURL matches the password in a URL, up to the last "@". Errors mostly quote a URL because a "/" or an "@" in it is
@@ -34,12 +35,23 @@ const (
 )
 
 // Text hides the secrets of connection strings, URLs and private keys.
-func Text(text string) string {
+func Text(text string) string { return hide(text, find(text)) }
+
+// hide masks parts of a text, which are given by their start and end offsets. Parts that overlap get one mask.
+func hide(text string, parts [][2]int) string {
+	slices.SortFunc(parts, func(a, b [2]int) int { return a[0] - b[0] })
+
 	var b strings.Builder
-	done := 0
-	for _, secret := range find(text) {
-		b.WriteString(text[done:secret[0]] + maskFor(text[secret[0]:secret[1]]))
-		done = secret[1]
+	done := 0 // how much of text has been copied to b
+	for len(parts) > 0 {
+		start, end := parts[0][0], parts[0][1]
+		for len(parts) > 0 && parts[0][0] <= end {
+			end = max(end, parts[0][1])
+			parts = parts[1:]
+		}
+
+		b.WriteString(text[done:start] + maskFor(text[start:end]))
+		done = end
 	}
 
 	return b.String() + text[done:]
@@ -206,15 +218,10 @@ func readFile(path string) (text string, ok bool) {
 	return string(content), err == nil
 }
 
-// add adds the pieces of a secret and of its URL-encoded and decoded forms.
+// add adds the pieces of a secret and of its URL-encoded forms, which differ for a space or a percent sign.
 func (e *Environment) add(secret string) {
 	secret = strings.TrimSpace(secret)
-	all := []string{secret, url.QueryEscape(secret), url.PathEscape(secret)}
-	if decoded, err := url.PathUnescape(secret); err == nil {
-		all = append(all, decoded)
-	}
-
-	for _, text := range all {
+	for _, text := range []string{secret, url.QueryEscape(secret), url.PathEscape(secret)} {
 		letters, _ := compact(text)
 		size := min(len(letters), pieceSize)
 		if size < minSecretSize {
@@ -230,14 +237,22 @@ func (e *Environment) add(secret string) {
 	}
 }
 
-// compact strips white space and backslashes from text, and returns the original offset of each remaining byte.
-// Programs wrap long lines and escape characters.
-func compact(text string) (letters string, at []int) {
+// compact strips white space and backslashes from text and decodes its percent-encoding, because programs wrap long
+// lines, and each escapes other characters. It also returns the start and end offsets in text of each remaining byte.
+func compact(text string) (letters string, at [][2]int) {
 	kept := make([]byte, 0, len(text))
-	for i := range len(text) {
-		if !strings.ContainsRune(" \t\r\n\\", rune(text[i])) {
-			kept = append(kept, text[i])
-			at = append(at, i)
+	for i := 0; i < len(text); i++ {
+		start, letter := i, text[i]
+		if letter == '%' && i+3 <= len(text) {
+			if decoded, err := url.PathUnescape(text[i : i+3]); err == nil {
+				letter = decoded[0]
+				i += 2
+			}
+		}
+
+		if !strings.ContainsRune(" \t\r\n\\", rune(letter)) {
+			kept = append(kept, letter)
+			at = append(at, [2]int{start, i + 1})
 		}
 	}
 
@@ -252,8 +267,9 @@ func (e *Environment) Hide(text string) string {
 
 	letters, at := compact(text)
 
-	var b strings.Builder
-	done := 0 // how much of text has been copied to b
+	// The patterns are applied to the original text. A known secret may contain "password=", and if we masked that first,
+	// they would miss an unknown one after it.
+	secrets := find(text)
 	for i := 0; i < len(letters); i++ {
 		end := i + e.match(letters[i:])
 		if end == i {
@@ -266,13 +282,11 @@ func (e *Environment) Hide(text string) string {
 			end = max(end, next+e.match(letters[next:]))
 		}
 
-		b.WriteString(text[done:at[i]])
-		done = at[end-1] + 1
-		b.WriteString(maskFor(text[at[i]:done]))
+		secrets = append(secrets, [2]int{at[i][0], at[end-1][1]})
 		i = end - 1
 	}
 
-	return Text(b.String() + text[done:])
+	return hide(text, secrets)
 }
 
 // match returns the length of the secret piece at the start of text, or 0.

@@ -105,7 +105,7 @@ func TestEnvironment_HidesWholeValueOfSecretVariable(t *testing.T) {
 	for _, name := range []string{"DB_PASSWORD", "API_KEY"} {
 		for _, value := range []string{"x7:Qp@sesame91k", "sesame;token=1", `op"en"se"same`, "zzzzzzzz", "/open/sesame"} {
 			e := NewEnvironment([]string{name + "=" + value})
-			require.Equal(t, "error: ***!", e.Hide("error: "+value+"!"), "%s=%s", name, value)
+			require.Equal(t, "error: *** failed", e.Hide("error: "+value+" failed"), "%s=%s", name, value)
 		}
 	}
 }
