@@ -15,7 +15,7 @@ import (
 // would look like the end of the surrounding sentence.
 const (
 	bareWord = `(?:[\w@%+:,./-][\w@%+=:,./-]*)?[\w@%+=:,/-]`
-	anyWord  = `\$?'[^']*'|` + bareWord
+	anyWord  = `'[^'\\]*'|\$'(?:[^'\\]|\\[0-7]{3})*'|` + bareWord
 )
 
 var (

@@ -96,3 +96,11 @@ func FuzzCommand(f *testing.F) {
 		paste(t, "sh", redact.Text(logged))
 	})
 }
+
+// A shell would not end this word at its second apostrophe, so it must not be shown as a command.
+func TestCut_AcceptsOnlyWordsOfQuote(t *testing.T) {
+	t.Parallel()
+
+	_, words, _ := shell.Cut(`partition x: tenure $'\' 'y'. It fails`)
+	require.Empty(t, words)
+}
