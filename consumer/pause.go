@@ -36,7 +36,8 @@ func pauseReason(p *Partition, err error) string {
 	}
 
 	if stale, ok := errors.AsType[*staleResetError](err); ok {
-		to := "offset:" + stale.to.Offset()
+		// An offset may be confidential, such as a signed URL.
+		to := "offset:OFFSET"
 		if stale.to.HasSequenceNumber() {
 			to = fmt.Sprint("sequence:", stale.to.SequenceNumber())
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// A partition ID can be the name of a file, and an offset or a generation can be any text.
+// A partition ID can be the name of a file, and a generation can be any text. Reasons are public, and offsets are not.
 func TestPauseReason_QuotesNames(t *testing.T) {
 	t.Parallel()
 
@@ -18,10 +18,11 @@ func TestPauseReason_QuotesNames(t *testing.T) {
 	p.ID = name
 
 	for _, cause := range []error{
-		&TruncatedError{}, &disorderError{}, &staleResetError{to: tenure.AtOffset(name), generation: name},
+		&TruncatedError{}, &disorderError{}, &staleResetError{to: tenure.AtOffset("private"), generation: name},
 	} {
 		reason := pauseReason(p, cause)
 		require.Contains(t, reason, "local/orders/billing $'"+quoted)
 		require.NotContains(t, reason, name)
+		require.NotContains(t, reason, "private")
 	}
 }
