@@ -209,7 +209,13 @@ func TestChart_RejectsValuesThatExposeCredentials(t *testing.T) {
 	for _, c := range []struct{ settings, want string }{
 		{password, "needs its own user and passwordSecret"},
 		{password + ",monitor.etcd.passwordSecret=login,monitor.etcd.passwordKey=monitor", "needs its own user"},
-		{password + ",monitor.etcd.passwordSecret=own,etcd.tlsSecret=login", "also contains the fleet's password"},
+		{password + ",monitor.etcd.passwordSecret=own,etcd.tlsSecret=login", "needs its own Secrets"},
+		{password + ",monitor.etcd.passwordSecret=own,monitor.connectionStringsSecret=login", "needs its own Secrets"},
+		{password + ",fleet.enabled=false", "needs its own user and passwordSecret"},
+		{
+			certificate + ",monitor.etcd.tlsSecret=own,monitor.etcd.user=a,monitor.etcd.passwordSecret=tenure-etcd-tls",
+			"needs its own Secrets",
+		},
 		{certificate + ",monitor.etcd.tlsSecret=tenure-etcd-tls", "needs its own tlsSecret"},
 		{"etcd.endpoints={http://etcd:2379}", "http://etcd:2379 is not encrypted"},
 		{"monitor.etcd.endpoints={http://etcd:2379}", "http://etcd:2379 is not encrypted"},
@@ -313,4 +319,11 @@ func TestChart_RunsMonitor(t *testing.T) {
 		return
 	}
 	require.Fail(t, "the chart has no monitor")
+}
+
+// SECURITY.md warns of this.
+func TestChart_HasNoNetworkPolicyByDefault(t *testing.T) {
+	for _, o := range chart(t) {
+		require.NotEqual(t, "NetworkPolicy", o.Kind)
+	}
 }

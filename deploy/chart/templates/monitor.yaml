@@ -1,6 +1,9 @@
 {{- if .Values.monitor.enabled }}
 {{- $m := .Values.monitor }}
 {{- $etcd := mergeOverwrite (deepCopy .Values.etcd) $m.etcd }}
+{{- if and .Values.etcd.user $etcd.user (ne $etcd.user .Values.etcd.user) (eq $etcd.passwordSecret .Values.etcd.passwordSecret) }}
+{{- fail "monitor.etcd needs its own user and passwordSecret: etcd.passwordSecret has the password of another user." }}
+{{- end }}
 {{- if .Values.fleet.enabled }}
 {{- /* A pod can read all keys of the Secrets that it mounts. */}}
 {{- $fleet := .Values.etcd }}
@@ -10,8 +13,10 @@
 {{- if and $fleet.clientCertificate (eq $etcd.tlsSecret $fleet.tlsSecret) }}
 {{- fail "monitor.etcd needs its own tlsSecret: the certificate of a separate, read-only user. The fleet's user can also write." }}
 {{- end }}
-{{- if and $fleet.user $etcd.tlsSecret (eq $etcd.tlsSecret $fleet.passwordSecret) }}
-{{- fail (printf "monitor.etcd needs its own tlsSecret: %s also contains the fleet's password." $etcd.tlsSecret) }}
+{{- range compact (list $etcd.tlsSecret (and $etcd.user $etcd.passwordSecret) $m.connectionStringsSecret) }}
+{{- if or (and $fleet.user (eq . $fleet.passwordSecret)) (and $fleet.clientCertificate (eq . $fleet.tlsSecret)) }}
+{{- fail (printf "The monitor needs its own Secrets: %s also contains the fleet's credentials for etcd." .) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- $of := dict "root" . "part" "monitor" "of" $m "etcd" $etcd }}
