@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -39,12 +40,33 @@ func start(t *testing.T, path, arguments string) program {
 	t.Helper()
 
 	p := program{t: t, address: etcdtest.FreeAddress(t)}
-	command := testkit.Command(path, strings.Fields(strings.ReplaceAll(arguments, "ADDRESS", p.address))...)
+	command := newCommand(t, path, strings.ReplaceAll(arguments, "ADDRESS", p.address))
+	command.Env = append(command.Env, "TENURE_METRICS_ADDR="+p.address)
+	run(t, command)
+
+	p.pid = command.Process.Pid
+	p.awaitOK("/healthz")
+
+	return p
+}
+
+// newCommand returns a command with its own prefix in etcd, in a directory with a file of events.
+func newCommand(t *testing.T, path, arguments string) *exec.Cmd {
+	t.Helper()
+
+	command := testkit.Command(path, strings.Fields(arguments)...)
 	command.Dir = t.TempDir()
 	command.Stderr = t.Output()
-	command.Env = append(os.Environ(), "TENURE_METRICS_ADDR="+p.address,
+	command.Env = append(os.Environ(),
 		"TENURE_ENDPOINTS="+strings.Join(etcdtest.Shared(), ","), "TENURE_PREFIX=/"+testkit.UniqueName(t))
 	require.NoError(t, os.WriteFile(filepath.Join(command.Dir, "events"), []byte("1\n"), 0o600))
+
+	return command
+}
+
+// run runs a command until the test ends.
+func run(t *testing.T, command *exec.Cmd) {
+	t.Helper()
 
 	require.NoError(t, command.Start())
 	t.Cleanup(func() {
@@ -52,11 +74,6 @@ func start(t *testing.T, path, arguments string) program {
 		_ = command.Process.Signal(syscall.SIGTERM)
 		_ = command.Wait()
 	})
-
-	p.pid = command.Process.Pid
-	p.awaitOK("/healthz")
-
-	return p
 }
 
 // statusOf returns the status of a request with a host name, or 0 if there is no response.
@@ -162,4 +179,53 @@ func TestPorts_AreProtectedInEveryProgram(t *testing.T) {
 			require.Less(t, p.mebibytes(), line.limit)
 		})
 	}
+}
+
+// Without --metrics-addr, only the gateway of "tenure serve" listens.
+func TestPorts_AreClosedByDefault(t *testing.T) {
+	for arguments, want := range map[string]int{
+		"run --group a/b --partitions 1 --output raw -- sh work": 0,
+		"consume --group a/b --source files:.":                   0,
+		"serve -- sh work":                                       1,
+	} {
+		command := newCommand(t, tenuretest.Command(t), arguments)
+		require.NoError(t, os.WriteFile(filepath.Join(command.Dir, "work"), []byte("echo started; exec sleep 600"), 0o600))
+
+		// The first output shows that the process is at work.
+		output, err := command.StdoutPipe()
+		require.NoError(t, err)
+		run(t, command)
+		_, err = output.Read(make([]byte, 1))
+		require.NoError(t, err)
+
+		require.Equal(t, want, countPorts(t, command.Process.Pid), arguments)
+	}
+}
+
+// countPorts returns the number of TCP ports on which a process listens.
+func countPorts(t *testing.T, pid int) (ports int) {
+	t.Helper()
+
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	require.NoError(t, err)
+
+	isOpen := make(map[string]bool)
+	for _, file := range files {
+		target, _ := os.Readlink(file) // It may be closed by now.
+		isOpen[target] = true
+	}
+
+	const listening = "0A"
+	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
+		text, _ := os.ReadFile(table) // The machine may have no IPv6.
+		for line := range strings.Lines(string(text)) {
+			columns := strings.Fields(line)
+			if socket := "socket:[" + columns[9] + "]"; columns[3] == listening && isOpen[socket] {
+				delete(isOpen, socket)
+				ports++
+			}
+		}
+	}
+
+	return ports
 }
