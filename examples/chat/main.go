@@ -95,6 +95,8 @@ func run(ctx context.Context, name, port string) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /rooms/{room}", s.forward)
 	mux.HandleFunc("POST /owned/{room}", s.receive)
+
+	// Before you expose this server, see what SECURITY.md asks of a program's own.
 	web := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second}
 	log.Println("listening on", listener.Addr())
 
