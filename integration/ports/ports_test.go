@@ -185,7 +185,7 @@ func TestPorts_AreProtectedInEveryProgram(t *testing.T) {
 func TestPorts_AreClosedByDefault(t *testing.T) {
 	for arguments, want := range map[string]int{
 		"run --group a/b --partitions 1 --output raw -- sh work": 0,
-		"consume --group a/b --source files:.":                   0,
+		"consume --group a/c --source files:.":                   0,
 		"serve -- sh work":                                       1,
 	} {
 		command := newCommand(t, tenuretest.Command(t), arguments)
