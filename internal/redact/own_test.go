@@ -43,3 +43,11 @@ func TestEnvironment_HidesAnyURLEncoding(t *testing.T) {
 		require.Equal(t, "with *** here", e.Hide("with "+encoded+" here"))
 	}
 }
+
+// Decoding would make the first secret too short, and would take the first two letters of the second.
+func TestEnvironment_HidesSecretThatOnlyLooksEncoded(t *testing.T) {
+	t.Parallel()
+
+	e := NewEnvironment([]string{"A_PASSWORD=zy%41x", "B_PASSWORD=42qwerty"})
+	require.Equal(t, "*** and %***", e.Hide("zy%41x and %42qwerty"))
+}

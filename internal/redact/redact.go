@@ -218,11 +218,13 @@ func readFile(path string) (text string, ok bool) {
 	return string(content), err == nil
 }
 
-// add adds the pieces of a secret and of its URL-encoded forms, which differ for a space or a percent sign.
+// add adds the pieces of a secret and of its URL-encoded and decoded forms.
 func (e *Environment) add(secret string) {
 	secret = strings.TrimSpace(secret)
-	for _, text := range []string{secret, url.QueryEscape(secret), url.PathEscape(secret)} {
-		letters, _ := compact(text)
+	decoded, _ := compact(secret, true)
+
+	for _, text := range []string{secret, decoded, url.QueryEscape(secret), url.PathEscape(secret)} {
+		letters, _ := compact(text, false)
 		size := min(len(letters), pieceSize)
 		if size < minSecretSize {
 			continue
@@ -237,13 +239,13 @@ func (e *Environment) add(secret string) {
 	}
 }
 
-// compact strips white space and backslashes from text and decodes its percent-encoding, because programs wrap long
+// compact strips white space and backslashes from text and can decode percent-encoding, because programs wrap long
 // lines, and each escapes other characters. It also returns the start and end offsets in text of each remaining byte.
-func compact(text string) (letters string, at [][2]int) {
+func compact(text string, decode bool) (letters string, at [][2]int) {
 	kept := make([]byte, 0, len(text))
 	for i := 0; i < len(text); i++ {
 		start, letter := i, text[i]
-		if letter == '%' && i+3 <= len(text) {
+		if decode && letter == '%' && i+3 <= len(text) {
 			if decoded, err := url.PathUnescape(text[i : i+3]); err == nil {
 				letter = decoded[0]
 				i += 2
@@ -265,11 +267,20 @@ func (e *Environment) Hide(text string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	letters, at := compact(text)
-
 	// The patterns are applied to the original text. A known secret may contain "password=", and if we masked that first,
 	// they would miss an unknown one after it.
-	secrets := find(text)
+	secrets := append(find(text), e.findKnown(compact(text, false))...)
+
+	// A percent sign may or may not begin an escape.
+	if strings.Contains(text, "%") {
+		secrets = append(secrets, e.findKnown(compact(text, true))...)
+	}
+
+	return hide(text, secrets)
+}
+
+// findKnown returns the start and end offsets of the environment's secrets, given the results of [compact].
+func (e *Environment) findKnown(letters string, at [][2]int) (secrets [][2]int) {
 	for i := 0; i < len(letters); i++ {
 		end := i + e.match(letters[i:])
 		if end == i {
@@ -286,7 +297,7 @@ func (e *Environment) Hide(text string) string {
 		i = end - 1
 	}
 
-	return hide(text, secrets)
+	return secrets
 }
 
 // match returns the length of the secret piece at the start of text, or 0.
