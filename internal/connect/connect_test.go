@@ -484,3 +484,22 @@ func TestOpen_RejectsTLSSettingsWithPlainEndpoint(t *testing.T) {
 		requireProblem(t, err, tenure.ErrInvalidArgument, "is not encrypted", "https://etcd:2379")
 	}
 }
+
+// A node may advertise an address with http://, which etcd's client by itself would dial without TLS.
+func TestOpen_UsesTLSForPlainAddress(t *testing.T) {
+	t.Parallel()
+
+	dir := t.TempDir()
+	node := etcdtest.Start(t, speakTLS(t, dir, false)).Node(0)
+	cert, _ := certificateIn(t, dir)
+
+	connected, err := open(t, connect.Settings{Endpoints: []string{node.Endpoint()}, CACert: cert})
+	require.NoError(t, err)
+
+	// This is how advertised addresses are probed. The node speaks only TLS.
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+
+	_, err = connected.Client.Status(ctx, "http://"+node.Address())
+	require.NoError(t, err)
+}
