@@ -63,7 +63,7 @@ func TestStatus_MetricsAddressInUse(t *testing.T) {
 		{"consume", "--source", "files:" + t.TempDir(), "--group", "orders/billing"},
 	} {
 		args = append(args[:1:1], append([]string{"--metrics-addr", listener.Addr().String()}, args[1:]...)...)
-		command(t, nil, args...).require(t, exitUsage, "--metrics-addr: ", listener.Addr().String(),
+		command(t, nil, args...).require(t, exitUsage, "--metrics-addr: health: listen tcp "+listener.Addr().String(),
 			"address already in use", "Use a free local address")
 	}
 }
