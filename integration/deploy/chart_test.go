@@ -136,7 +136,7 @@ func TestChart_AcceptsNullLists(t *testing.T) {
 func TestChart_PassesRequiredEtcdCredentials(t *testing.T) {
 	const (
 		plain    = "--set=etcd.tlsSecret="
-		password = "--set=etcd.user=fleet,etcd.passwordSecret=login,monitor.etcd.user=monitor"
+		password = "--set=etcd.user=fleet,etcd.passwordSecret=login,monitor.etcd.user=monitor,monitor.etcd.passwordSecret=own"
 		client   = "--set=etcd.clientCertificate=true,monitor.etcd.tlsSecret=monitor-tls"
 	)
 	credential := regexp.MustCompile(`^TENURE_.*(CERT|KEY|USER|PASSWORD|TLS)`)
