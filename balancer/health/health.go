@@ -162,7 +162,7 @@ func (h *Handler) readyz(response http.ResponseWriter, _ *http.Request) {
 	entries, started := h.snapshot()
 	var reasons []error
 	if !started {
-		reasons = append(reasons, errors.New("the process is starting: no member has been added yet"))
+		reasons = append(reasons, errors.New("the process is starting or waiting for etcd: it has no member yet"))
 	}
 
 	for _, e := range entries {

@@ -24,6 +24,12 @@ func checkHost(allowed []string, next http.Handler) http.Handler {
 			host = name
 		}
 
+		// In Kubernetes, clients add a final dot to skip the DNS search path. After a single label, it would mean a public
+		// top-level domain.
+		if strings.Count(host, ".") > 1 {
+			host = strings.TrimSuffix(host, ".")
+		}
+
 		if isAlwaysAllowed(host) || slices.ContainsFunc(allowed, func(name string) bool { return matches(host, name) }) {
 			next.ServeHTTP(response, request)
 			return

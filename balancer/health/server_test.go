@@ -142,6 +142,8 @@ func TestServer_AcceptsOnlyKnownHosts(t *testing.T) {
 		"a service":                   {"monitor:9090", true},
 		"a service in its namespace":  {"monitor.shop.svc:9090", true},
 		"a service in its cluster":    {"monitor.shop.svc.cluster.local", true},
+		"a fully qualified service":   {"monitor.shop.svc.cluster.local.:9090", true},
+		"a top-level domain":          {"example.", false},
 		"an ingress":                  {"Tenure.example", true},
 		"an ingress for many names":   {"a.pages.example", true},
 		"another site":                {"evil.example:9090", false},
