@@ -35,6 +35,15 @@ func TestPublishFailures_ReportsFailureAndRecovery(t *testing.T) {
 	})
 }
 
+func TestPublishFailures_HidesSecrets(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		failure := errors.New("cannot reach postgres://app:open/sesame@db/orders")
+		f.start("a", func(context.Context, *Partition) error { return failure })
+
+		require.Equal(t, "cannot reach postgres://app:***@db/orders", f.awaitFailureOn("a").Error)
+	})
+}
+
 // A failure is published even if a record cannot hold the handler's error as it is.
 func TestPublishFailures_AcceptsAnyErrorText(t *testing.T) {
 	t.Parallel()

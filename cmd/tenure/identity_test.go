@@ -62,4 +62,7 @@ func TestIdentity_MayBeSentToNamedHost(t *testing.T) {
 		x := onTerminal(t, append(args, "--source", "eventhubs", "--endpoints", s.endpoints, "--log-level", "info")...)
 		x.shows("connecting to Event Hubs")
 	}
+
+	// This command reads nothing from etcd.
+	onTerminal(t, "peek", "--group", group, "--log-level", "info").shows("connecting to Event Hubs")
 }

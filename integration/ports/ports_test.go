@@ -155,7 +155,7 @@ func TestPorts_AreProtectedInEveryProgram(t *testing.T) {
 		limit           int // MiB
 	}{
 		"Go":      {service, "", member},
-		"run":     {tenure, "run --group a/b --partitions 1 -- sleep 600", member},
+		"run":     {tenure, "run --group a/b --partitions 1 --drain-timeout 1s -- sleep 600", member},
 		"consume": {tenure, "consume --group a/b --source files:.", member},
 		"serve":   {tenure, "serve -- sleep 600", member},
 		"monitor": {tenure, "monitor --metrics-addr ADDRESS", monitor},
@@ -184,9 +184,9 @@ func TestPorts_AreProtectedInEveryProgram(t *testing.T) {
 // Without --metrics-addr, only the gateway of "tenure serve" listens.
 func TestPorts_AreClosedByDefault(t *testing.T) {
 	for arguments, want := range map[string]int{
-		"run --group a/b --partitions 1 --output raw -- sh work": 0,
-		"consume --group a/c --source files:.":                   0,
-		"serve -- sh work":                                       1,
+		"run --group a/b --partitions 1 --drain-timeout 1s --output raw -- sh work": 0,
+		"consume --group a/c --source files:.":                                      0,
+		"serve -- sh work":                                                          1,
 	} {
 		command := newCommand(t, tenuretest.Command(t), arguments)
 		require.NoError(t, os.WriteFile(filepath.Join(command.Dir, "work"), []byte("echo started; exec sleep 600"), 0o600))
