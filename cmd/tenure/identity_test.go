@@ -63,6 +63,6 @@ func TestIdentity_MayBeSentToNamedHost(t *testing.T) {
 		x.shows("connecting to Event Hubs")
 	}
 
-	// This command reads nothing from etcd.
-	onTerminal(t, "peek", "--group", group, "--log-level", "info").shows("connecting to Event Hubs")
+	// This command reads nothing from etcd, and logs no connection.
+	onTerminal(t, "peek", "--group", "127.0.0.1/clicks/billing").shows("nothing listens at 127.0.0.1:5671")
 }
