@@ -30,7 +30,7 @@ var (
 //
 // At the end of a history, no event may be lost, and for each key the newest event must have been applied last. No
 // event may be repeated that a checkpoint or a planned move has covered. A crash may repeat as many events as may be
-// handled without a checkpoint.
+// handled without a checkpoint. Retries must keep their [pace].
 func TestScheduler_RandomHistories(t *testing.T) {
 	t.Parallel()
 	for s := range uint64(testkit.Trials(*histories)) { //nolint:gosec // It is positive.
@@ -216,6 +216,8 @@ type owner struct {
 	*history
 	*Scheduler[entry]
 
+	pace *pace
+
 	at       int         // the next event to read
 	handled  []int64     // by this owner
 	uncovers []int64     // those of them that no checkpoint covers
@@ -226,7 +228,8 @@ func (h *history) start() *owner {
 	start, runs := h.claim()
 	config := Config{Concurrency: 1 + h.IntN(8), Wait: time.Duration(h.IntN(3)) * time.Second, RetryDelay: time.Second}
 	config.KeyShare = 1 + h.IntN(5)
-	o := &owner{history: h, Scheduler: New[entry](config), at: h.index(start.SequenceNumber())}
+	config.Skips = h.IntN(2) == 0
+	o := &owner{history: h, Scheduler: New[entry](config), pace: newPace(h, config), at: h.index(start.SequenceNumber())}
 	failed, ok := record.DecodeRetries(h.stored.retries)
 	if !ok {
 		h.failf("not a list of failed events: %s", h.stored.retries)
@@ -327,13 +330,7 @@ func (o *owner) act() {
 			o.EndPage(tenure.At(o.hub[o.at].seq - 1))
 		}
 	case 3, 4:
-		c := o.Next(o.now, min(1+o.IntN(5), checkpointCount-len(o.uncovers)-o.inCalls), o.IntN(6))
-		if c != nil && !slices.IsSortedFunc(c.Events, func(a, b entry) int { return int(a.seq - b.seq) }) {
-			o.failf("the events of a call are not in order: %v", c.Events)
-		}
-		if c != nil && o.IntN(10) == 0 {
-			o.Withdraw(c)
-		}
+		o.call()
 	case 5, 6:
 		if len(o.running) > 0 {
 			o.finish(o.IntN(len(o.running)))
@@ -353,21 +350,44 @@ func (o *owner) act() {
 	}
 }
 
+// call starts a call, if the scheduler has one.
+func (o *owner) call() {
+	limit := min(1+o.IntN(5), checkpointCount-len(o.uncovers)-o.inCalls)
+
+	switch c := o.Next(o.now, limit, o.IntN(6)); {
+	case c == nil:
+		if limit > 0 && len(o.running) == 0 {
+			o.pace.retriesAreTimely()
+		}
+	case !slices.IsSortedFunc(c.Events, func(a, b entry) int { return int(a.seq - b.seq) }):
+		o.failf("the events of a call are not in order: %v", c.Events)
+	case o.IntN(10) == 0:
+		// A withdrawn retry gives its turn back.
+		o.Withdraw(c)
+		o.pace.retriedAt = time.Time{}
+	default:
+		o.pace.began(c)
+	}
+}
+
 // finish ends a call.
 func (o *owner) finish(i int) {
 	c := o.running[i]
 	switch {
 	case c.events[0].stored: // A checkpoint covers them already.
+		o.pace.ended(c)
 		o.End(c)
 	case o.callFails(c):
 		o.applyFirst(c, o.IntN(len(c.Events)))
-		o.CountFailure(c, o.anyError(), o.now)
+		err := o.anyError()
+		o.pace.failed(c, err, o.CountFailure(c, err, o.now))
 		o.End(c)
 	default:
 		o.applyFirst(c, len(c.Events))
 		for _, e := range c.Events {
 			o.handled, o.uncovers = append(o.handled, e.seq), append(o.uncovers, e.seq)
 		}
+		o.pace.succeeded(c)
 		o.Succeeded(c)
 	}
 }
