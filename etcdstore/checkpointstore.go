@@ -84,6 +84,9 @@ type CheckpointStoreOptions struct {
 	// Logger logs corrupt records, lost leases and partitions, checkpoints of an earlier hub, and partitions that make no
 	// progress. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
+
+	// Clock is as for [Options]. Tests in virtual time need it.
+	Clock func() time.Duration
 }
 
 // NewCheckpointStore returns the checkpoint store of one Processor. options may be nil. The store has its own lease,
@@ -98,7 +101,9 @@ func NewCheckpointStore(
 		options = &CheckpointStoreOptions{}
 	}
 
-	store, err := New(ctx, client, &Options{Prefix: options.Prefix, LeaseTTL: options.LeaseTTL, Logger: options.Logger})
+	store, err := New(ctx, client, &Options{
+		Prefix: options.Prefix, LeaseTTL: options.LeaseTTL, Logger: options.Logger, Clock: options.Clock,
+	})
 	if err != nil {
 		return nil, err
 	}
