@@ -33,6 +33,8 @@ func TestAPI_ExposesNoInternalTypes(t *testing.T) {
 	require.ElementsMatch(t, []string{
 		"balancer/options.go: driver.Config",
 		"balancer/run.go: runstate.Run",
+		"consumer/ledger.go: driver.EventLedger",
+		"consumer/job/ledger.go: driver.PartLedger",
 		"etcdstore/checkpointstore_gateway.go: sdkstore.Options",
 		"etcdstore/checkpointstore_gateway.go: sdkstore.Store",
 		"etcdstore/store.go: session.Session",

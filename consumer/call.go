@@ -138,7 +138,7 @@ func (d *delivery[T]) work(call *schedule.Call[Event[T]]) error {
 		case err == nil:
 			call = d.succeeded(call)
 
-		case d.ledger != nil && errors.Is(err, ErrLedgerChanged):
+		case d.ledger != nil && errors.Is(err, driver.ErrLedgerChanged):
 			// Ending the call makes its events ready again. If we halted only by returning err, another caller could
 			// take them in between, and apply them to the same ledger.
 			d.mu.Lock()

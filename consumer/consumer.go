@@ -231,7 +231,7 @@ func (c *Consumer) awaitReaders(deadline time.Time) error {
 // rollout, but a bad event does not. Later failures never make a consumer unready.
 //
 // A broken version passes while it has no partitions, so have more of those than processes. It also passes if it pauses
-// them all, if all are idle or blocked, or if a [Ledger] omits a whole batch that a crashed owner has applied.
+// them all, if all are idle or blocked, or if a ledger omits a whole batch that a crashed owner has applied.
 func (c *Consumer) Ready() error { return c.member.Ready() }
 
 // Alive is [balancer.Member.Alive]. It also fails once Run has returned the error of [Partition.FailConsumer], while

@@ -46,7 +46,7 @@ type delivery[T any] struct {
 	origin       origin
 	start        driver.Progress // the origin's, unless a ledger has changed it
 	handle       func(ctx context.Context, events []Event[T]) error
-	ledger       Ledger[T]                     // nil for other handlers
+	ledger       driver.EventLedger[Event[T]]  // nil for other handlers
 	callLimit    time.Duration                 // the deadline of a call, or 0
 	maxCall      int                           // maximum events per call
 	skipped      map[int64]groups.SkippedEvent // skipped events that may be delivered again, by sequence number

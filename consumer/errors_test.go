@@ -18,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -245,7 +246,7 @@ func (c *failingCallback) handler() handler {
 		return rejects.OnSkip(func(context.Context, event, error) error { return c.call("OnSkip") })
 	}
 
-	return consumer.WithLedger(10, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+	return consumer.WithLedger(10, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
 		return failingLedger{c}, c.call("WithLedger")
 	})
 }
@@ -257,5 +258,6 @@ func (l failingLedger) Forget(context.Context, string, int64) error { return l.c
 func (l failingLedger) Resume(context.Context, string, bool) error  { return l.call("Resume") }
 func (l failingLedger) Apply(context.Context, []event) error        { return l.call("Apply") }
 func (l failingLedger) Verify(context.Context) error                { return l.call("Verify") }
-func (failingLedger) Record() consumer.Record                       { return consumer.Record{ID: "shop"} }
+func (failingLedger) Record() driver.Record                         { return driver.Record{ID: "shop"} }
+func (failingLedger) Attach(driver.LedgerOwner)                     {}
 func (failingLedger) Close() error                                  { return nil }

@@ -4,11 +4,12 @@ import (
 	"context"
 	"time"
 
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-// Handler processes events. Create one with [Each], [Batch], [Loop] or [WithLedger]. It is called concurrently for
-// different partitions. A Loop has its own rules for failures.
+// Handler processes events. Create one with [Each], [Batch], [Loop] or package exactlyonce. It is called concurrently
+// for different partitions. A Loop has its own rules for failures.
 //
 // A call that returns an error or panics is retried with exponential backoff, which starts over for each event. Later
 // events of the partition wait (with [Options].Concurrency, only events with the same key). By default no event is ever
@@ -22,7 +23,7 @@ type Handler[T any] struct {
 
 	// Exactly one of these is set.
 	handle     func(ctx context.Context, events []Event[T]) error
-	openLedger func(ctx context.Context, p *Partition) (Ledger[T], error)
+	openLedger func(ctx context.Context, p *Partition) (driver.EventLedger[Event[T]], error)
 	loop       func(ctx context.Context, r *Receiver[T]) error
 
 	onSkip     func(ctx context.Context, event Event[T], cause error) error
@@ -84,7 +85,7 @@ func (h Handler[T]) validate(options *Options, problems *validate.Problems) {
 
 	check := problems.At("handler").Check
 	exists := h.handle != nil || h.openLedger != nil || h.loop != nil
-	check(exists, "", "without a function", "one from Each, Batch, Loop or WithLedger, with a function that is not nil")
+	check(exists, "", "without a function", "one from Each, Batch, Loop or exactlyonce, with a function that is not nil")
 	check(!exists || h.size > 0, "size", h.size, "1 or more")
 	check(h.wait >= 0, "wait", h.wait, "0 or more")
 	check(!h.wantOnSkip || h.onSkip != nil, "OnSkip", "nil", "a function")

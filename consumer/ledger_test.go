@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
@@ -40,7 +41,7 @@ func newDatabase(w *world) *database {
 }
 
 func (db *database) handler() handler {
-	return consumer.WithLedger(5, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+	return consumer.WithLedger(5, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
 		db.mu.Lock()
 		defer db.mu.Unlock()
 		db.open++
@@ -101,7 +102,7 @@ func (l *ledger) enter(call string) error {
 func (l *ledger) check() error {
 	for n := range l.knows {
 		if _, has := l.applied[n]; !has {
-			return fmt.Errorf("restored: %w", consumer.ErrLedgerChanged)
+			return fmt.Errorf("restored: %w", driver.ErrLedgerChanged)
 		}
 	}
 	return nil
@@ -149,15 +150,15 @@ func (l *ledger) Apply(ctx context.Context, events []event) error {
 	return l.record(ctx, events)
 }
 
-func (l *ledger) Record() consumer.Record {
+func (l *ledger) Record() driver.Record {
 	if err := l.enter("Record"); err != nil {
-		return consumer.Record{Applied: []consumer.Range{{From: 3, To: 1}}}
+		return driver.Record{Applied: []seqset.Range{{From: 3, To: 1}}}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	record := consumer.Record{ID: l.id, Name: l.name, Generation: l.latest}
+	record := driver.Record{ID: l.id, Name: l.name, Generation: l.latest}
 	for _, r := range seqset.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
-		record.Applied = append(record.Applied, consumer.Range(r))
+		record.Applied = append(record.Applied, seqset.Range(r))
 	}
 	return record
 }
@@ -172,6 +173,8 @@ func (l *ledger) Verify(context.Context) error {
 	l.verifies++
 	return l.check()
 }
+
+func (*ledger) Attach(driver.LedgerOwner) {}
 
 func (l *ledger) Close() error {
 	assert.Zero(l.t, l.applying.Load(), "Close is called during Apply")
@@ -228,7 +231,7 @@ func TestLedger_OpenFailureFailsPartition(t *testing.T) {
 		// The first three attempts to open a ledger go wrong, each in another way.
 		db := newDatabase(w)
 		var opened atomic.Int64
-		open := func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+		open := func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
 			switch opened.Add(1) {
 			case 1:
 				return (*ledger)(nil), errBroken
@@ -254,7 +257,7 @@ func TestLedger_Failures(t *testing.T) {
 	t.Parallel()
 	panics := func() error { panic(errBroken) }
 	fails := func() error { return errBroken }
-	changes := func() error { return consumer.ErrLedgerChanged }
+	changes := func() error { return driver.ErrLedgerChanged }
 	for name, test := range map[string]struct {
 		call     string
 		fail     func() error

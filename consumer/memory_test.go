@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 )
@@ -86,7 +87,7 @@ func TestMemory_FormerPartitionKeepsNothing(t *testing.T) {
 		subtest(t, name, func(t *testing.T, w *world) {
 			var objects tracker
 			p := w.start(backlog(1e6, objects.edit), consumer.WithLedger(1, 0,
-				func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+				func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
 					return &slowLedger{hooks: func(string) {}, state: objects.track()}, nil
 				}), options{ReadAhead: 10})
 			pass(20 * time.Second)

@@ -164,7 +164,7 @@ func (o *ownership[T]) timed(what string, f func() error) error {
 }
 
 // closeLedger closes a ledger, and logs its error.
-func (o *ownership[T]) closeLedger(ledger Ledger[T]) {
+func (o *ownership[T]) closeLedger(ledger driver.EventLedger[Event[T]]) {
 	const what = "close the ledger"
 
 	// The ownership has often ended by now, and timed would then return the cause of that instead of the error of Close.

@@ -45,7 +45,7 @@ func (p *Partition) HasOutsideOwners() bool {
 	return p.run != nil && p.run.HasNonMembers()
 }
 
-// CountDuplicates adds to the metric tenure_events_duplicate_total. A [Ledger] calls it with the number of events that
+// CountDuplicates adds to the metric tenure_events_duplicate_total. A ledger calls it with the number of events that
 // it has omitted because they are already applied. A number below 1 is ignored.
 func (p *Partition) CountDuplicates(events int) {
 	if p.consumer != nil && events > 0 {

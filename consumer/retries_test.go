@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // countFailures returns a function for [world.each] that fails at one event, and counts these calls.
@@ -190,7 +191,7 @@ func TestRetries_SurviveRewind(t *testing.T) {
 		restore := db.backup()
 
 		var calls atomic.Int64
-		h := consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+		h := consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
 			db.change(func() { db.open++ })
 			return &delaying{&ledger{database: db}, countFailures(&calls, tenure.RetryAfter(time.Hour, errBroken), 6)}, nil
 		})

@@ -104,21 +104,21 @@ func (d *delivery[T]) forget(request ledger.Forget) error {
 }
 
 // openRecord resumes the ledger, and returns its record. If the run has no generation, it takes that of the record.
-func (d *delivery[T]) openRecord(adopt bool) (Record, []seqset.Range, error) {
+func (d *delivery[T]) openRecord(adopt bool) (driver.Record, []seqset.Range, error) {
 	generation := d.start.Generation()
 	err := d.ownership.invoke("resume the ledger", func() error { return d.ledger.Resume(d.stopping, generation, adopt) })
 	if err != nil {
-		return Record{}, nil, err
+		return driver.Record{}, nil, err
 	}
 
 	d.summarizer.attach(d.ledger.Record)
 	found, applied, err := d.summarizer.read()
 	if err != nil {
-		return Record{}, nil, err
+		return driver.Record{}, nil, err
 	}
 
 	if generation != "" && found.Generation != generation {
-		return Record{}, nil, fmt.Errorf("the ledger has resumed the record of generation %q, want %q",
+		return driver.Record{}, nil, fmt.Errorf("the ledger has resumed the record of generation %q, want %q",
 			found.Generation, generation)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // hooks is a ledger that calls itself with the name of each method.
@@ -23,9 +24,10 @@ func (h hooks) call(method string) error {
 
 func (h hooks) Apply(context.Context, []event) error       { return h.call("Apply") }
 func (h hooks) Verify(context.Context) error               { return h.call("Verify") }
+func (hooks) Attach(driver.LedgerOwner)                    {}
 func (h hooks) Close() error                               { return h.call("Close") }
 func (h hooks) Resume(context.Context, string, bool) error { return h.call("Resume") }
-func (hooks) Record() consumer.Record                      { return consumer.Record{} }
+func (hooks) Record() driver.Record                        { return driver.Record{} }
 
 func (h hooks) Forget(context.Context, string, int64) error { return h.call("Forget") }
 
@@ -34,7 +36,7 @@ func (h hooks) each() handler {
 }
 
 func (h hooks) ledger() handler {
-	return consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+	return consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
 		return h, h.call("open")
 	})
 }

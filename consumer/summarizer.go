@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/record/ledger"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
@@ -21,13 +22,13 @@ type summarizer struct {
 
 	// mu guards the next three fields. It is held while source runs, so that the ledger is not closed meanwhile.
 	mu     sync.Mutex
-	source func() Record // nil unless the ledger has resumed and is open
-	record Record        // the latest result of source
-	err    error         // set for good once source has panicked or returned an invalid record
+	source func() driver.Record // nil unless the ledger has resumed and is open
+	record driver.Record        // the latest result of source
+	err    error                // set for good once source has panicked or returned an invalid record
 }
 
 // attach sets the function that returns the ledger's record.
-func (s *summarizer) attach(source func() Record) {
+func (s *summarizer) attach(source func() driver.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -41,7 +42,7 @@ func (s *summarizer) detach() {
 }
 
 // read returns the ledger's record, and its validated ranges. Both are empty if no ledger was attached.
-func (s *summarizer) read() (Record, []seqset.Range, error) {
+func (s *summarizer) read() (driver.Record, []seqset.Range, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -59,12 +60,12 @@ func (s *summarizer) read() (Record, []seqset.Range, error) {
 			s.err = fmt.Errorf("range %v follows %d: want ascending ranges from 0 on that do not overlap", r, last)
 		}
 
-		applied[i] = seqset.Range(r)
+		applied[i] = r
 		last = r.To
 	}
 
 	if s.err != nil {
-		return Record{}, nil, fmt.Errorf("get the ledger's record: %w", s.err)
+		return driver.Record{}, nil, fmt.Errorf("get the ledger's record: %w", s.err)
 	}
 
 	return s.record, applied, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 const (
@@ -166,7 +167,7 @@ func insertOne(ctx context.Context, exec execute, _ job.Part, cursor *int) (bool
 	return false, exec(ctx, `insert into effects (event) values ($1)`, *cursor-1)
 }
 
-func (w *world) takeSteps(part job.Ledger, steps int) {
+func (w *world) takeSteps(part driver.PartLedger, steps int) {
 	w.t.Helper()
 	for range steps {
 		require.NoError(w.t, takeStep(w.t.Context(), part))

@@ -249,12 +249,8 @@ func TestStallLimit_JobTerminatesDeadTransaction(t *testing.T) {
 }
 
 // setStallLimit gives a ledger the stall limit, as its consumer or job does.
-func (w *world) setStallLimit(ledger any) {
-	w.t.Helper()
-	attachable, ok := ledger.(driver.Ledger)
-	require.True(w.t, ok)
-
-	attachable.Attach(driver.LedgerOwner{StallLimit: stallLimit})
+func (*world) setStallLimit(ledger driver.Ledger) {
+	ledger.Attach(driver.LedgerOwner{StallLimit: stallLimit})
 }
 
 // startWithFullPool starts a process that has opened all of its connections. lost returns how many of those are gone.

@@ -47,19 +47,21 @@ func Events[Tx, T any](
 		return consumer.Handler[T]{} // consumer.New rejects it.
 	}
 
-	return consumer.WithLedger(size, wait, func(_ context.Context, p *consumer.Partition) (consumer.Ledger[T], error) {
+	open := func(_ context.Context, p *consumer.Partition) (driver.EventLedger[consumer.Event[T]], error) {
 		return newEventLedger(db, name, p, apply), nil
-	})
+	}
+
+	return consumer.WithLedger(size, wait, open)
 }
 
-// eventLedger is the [consumer.Ledger] of an owned partition.
+// eventLedger is the [driver.EventLedger] of an owned partition.
 type eventLedger[Tx, T any] struct {
 	db        *Database[Tx]
 	apply     func(ctx context.Context, tx Tx, events []consumer.Event[T]) error
 	partition *consumer.Partition
 	owner     driver.LedgerOwner // see Attach
 
-	// See [consumer.Ledger].Resume. After a restore, a later epoch may have to rename the record.
+	// See [driver.EventLedger].Resume. After a restore, a later epoch may have to rename the record.
 	adopts bool
 
 	countDuplicates func(events int)
@@ -94,7 +96,7 @@ func newEventLedger[Tx, T any](
 // Attach implements [driver.Ledger].
 func (l *eventLedger[Tx, T]) Attach(owner driver.LedgerOwner) { l.owner = owner }
 
-// Resume implements [consumer.Ledger].
+// Resume implements [driver.EventLedger].
 func (l *eventLedger[Tx, T]) Resume(ctx context.Context, generation string, adopt bool) error {
 	l.key.generation = generation
 	l.adopts = adopt
@@ -125,13 +127,13 @@ func (l *eventLedger[Tx, T]) beginEpoch(ctx context.Context) error {
 
 	switch {
 	case hasResumed && l.identity != begun.identity:
-		l.changed = fmt.Errorf("%w: its tables were replaced", consumer.ErrLedgerChanged)
+		l.changed = fmt.Errorf("%w: its tables were replaced", driver.ErrLedgerChanged)
 	case hasResumed && l.key != begun.key:
 		// This ledger has no generation, and another process has given the record one. It may even have begun the record of
 		// a later generation, in which our numbers mean other events.
-		l.changed = fmt.Errorf("%w: its generation is now %q", consumer.ErrLedgerChanged, begun.key.generation)
+		l.changed = fmt.Errorf("%w: its generation is now %q", driver.ErrLedgerChanged, begun.key.generation)
 	case len(lost) > 0:
-		l.changed = fmt.Errorf("%w: it no longer has event %d", consumer.ErrLedgerChanged, lost[0].From)
+		l.changed = fmt.Errorf("%w: it no longer has event %d", driver.ErrLedgerChanged, lost[0].From)
 	default:
 		l.enter(begun, slices.Clone(applied))
 	}
@@ -150,30 +152,21 @@ func (l *eventLedger[Tx, T]) enter(begun *epoch, applied []seqset.Range) {
 	l.applied = applied
 }
 
-// Record implements [consumer.Ledger]. Each handler name has a separate record.
-func (l *eventLedger[Tx, T]) Record() consumer.Record {
+// Record implements [driver.EventLedger]. Each handler name has a separate record.
+func (l *eventLedger[Tx, T]) Record() driver.Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	id := sha256.Sum256([]byte(l.identity))
-	return consumer.Record{
+	return driver.Record{
 		ID:         hex.EncodeToString(id[:8]),
 		Name:       l.key.handler,
 		Generation: l.key.generation,
-		Applied:    rangesOf(l.applied),
+		Applied:    slices.Clone(l.applied),
 	}
 }
 
-func rangesOf(applied []seqset.Range) []consumer.Range {
-	ranges := make([]consumer.Range, len(applied))
-	for i, r := range applied {
-		ranges[i] = consumer.Range(r)
-	}
-
-	return ranges
-}
-
-// Verify implements [consumer.Ledger]. It only reads, unless the epoch's rows have changed.
+// Verify implements [driver.EventLedger]. It only reads, unless the epoch's rows have changed.
 func (l *eventLedger[Tx, T]) Verify(ctx context.Context) error {
 	if l.lock.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
@@ -74,7 +74,7 @@ func TestResume_TakesOverRecord(t *testing.T) {
 		// It reads what that call commits.
 		require.NoError(t, finishCall())
 		require.NoError(t, tookOver())
-		require.Equal(t, []consumer.Range{{From: 0, To: 0}}, next.ledger.Record().Applied)
+		require.Equal(t, []seqset.Range{{From: 0, To: 0}}, next.ledger.Record().Applied)
 
 		// Its first call needs no second takeover.
 		epoch := w.currentEpoch()

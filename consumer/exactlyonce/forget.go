@@ -8,7 +8,7 @@ import (
 // isPartition is the condition that a row of :stream belongs to the partition in the first three arguments.
 const isPartition = `handler = $1 and consumer_group = $2 and partition = $3`
 
-// Forget implements [consumer.Ledger].
+// Forget implements [driver.EventLedger].
 func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after int64) error {
 	key := l.key
 	log := l.partition.Logger()

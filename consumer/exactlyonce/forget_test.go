@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // A request removes the later events of one partition from the record, and is carried out only once. Otherwise a former
@@ -33,7 +33,7 @@ func TestForget_RemovesLaterNumbersOnce(t *testing.T) {
 		for partition, last := range map[string]int64{"0": 11, "1": 9} {
 			reader := next.alsoOwn(partition)
 			require.NoError(t, reader.takeOver(t.Context()))
-			require.Equal(t, []consumer.Range{{From: 0, To: last}}, reader.ledger.Record().Applied)
+			require.Equal(t, []seqset.Range{{From: 0, To: last}}, reader.ledger.Record().Applied)
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/groups/admin/edit"
@@ -148,7 +149,7 @@ func TestResume_FormerOwnerStartsNoSecondRecord(t *testing.T) {
 		require.NoError(t, next.handle(0, 4))
 
 		// The former owner resumes.
-		require.ErrorIs(t, former.handle(0, 4), consumer.ErrLedgerChanged)
+		require.ErrorIs(t, former.handle(0, 4), driver.ErrLedgerChanged)
 		w.requireEffects(5)
 		require.Equal(t, "'g'", w.generations())
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // connections is the size of each pool.
@@ -67,8 +68,8 @@ type (
 type database interface {
 	events(name string, size int, apply applyEvents) consumer.Handler[int64]
 	steps(name string, step applyStep) job.Handler
-	eventLedger(name string, p *consumer.Partition, apply applyEvents) consumer.Ledger[int64]
-	partLedger(name string, part job.Part, step applyStep) job.Ledger
+	eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[consumer.Event[int64]]
+	partLedger(name string, part job.Part, step applyStep) driver.PartLedger
 }
 
 type databaseOf[Tx any] struct {
@@ -94,12 +95,12 @@ func (d databaseOf[Tx]) steps(name string, step applyStep) job.Handler {
 	return Steps(d.db, name, d.step(step))
 }
 
-func (d databaseOf[Tx]) eventLedger(name string, p *consumer.Partition, apply applyEvents) consumer.Ledger[int64] {
+func (d databaseOf[Tx]) eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[consumer.Event[int64]] {
 	return newEventLedger(d.db, name, p, d.apply(apply))
 }
 
 //nolint:ireturn // The type depends on the driver.
-func (d databaseOf[Tx]) partLedger(name string, part job.Part, step applyStep) job.Ledger {
+func (d databaseOf[Tx]) partLedger(name string, part job.Part, step applyStep) driver.PartLedger {
 	return &partLedger[Tx, int]{db: d.db, name: name, part: part, step: d.step(step)}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // event has its sequence number as its value.
@@ -33,7 +34,7 @@ type process struct {
 	world      *world
 	name       string
 	db         database
-	ledger     consumer.Ledger[int64]
+	ledger     driver.EventLedger[consumer.Event[int64]]
 	generation string // of the events that it handles
 
 	// beforeCommit, if set, is what apply does after it has inserted the effects.
@@ -213,17 +214,17 @@ func (w *world) part() job.Part { return job.Part{Group: w.group, ID: "eu", Atte
 // openPart returns the ledger of another owner of the part, with its own pool.
 //
 //nolint:ireturn // The type depends on the driver.
-func (w *world) openPart(step applyStep) job.Ledger {
+func (w *world) openPart(step applyStep) driver.PartLedger {
 	return w.open().partLedger("rows", w.part(), step)
 }
 
-func takeStep(ctx context.Context, part job.Ledger) error {
+func takeStep(ctx context.Context, part driver.PartLedger) error {
 	_, _, err := part.Step(ctx)
 	return err
 }
 
 // requireStep takes a step, which must advance to the given cursor, and not finish the part.
-func (w *world) requireStep(part job.Ledger, wantCursor string) {
+func (w *world) requireStep(part driver.PartLedger, wantCursor string) {
 	w.t.Helper()
 	done, progress, err := part.Step(w.t.Context())
 	require.NoError(w.t, err)
@@ -232,7 +233,7 @@ func (w *world) requireStep(part job.Ledger, wantCursor string) {
 }
 
 // finish takes steps until the part is done.
-func (w *world) finish(part job.Ledger) error {
+func (w *world) finish(part driver.PartLedger) error {
 	for range partRows {
 		if done, _, err := part.Step(w.t.Context()); done || err != nil {
 			return err
@@ -242,7 +243,7 @@ func (w *world) finish(part job.Ledger) error {
 	return errors.New("the part does not end")
 }
 
-func (w *world) isDone(part job.Ledger) bool {
+func (w *world) isDone(part driver.PartLedger) bool {
 	w.t.Helper()
 	done, err := part.Done(w.t.Context())
 	require.NoError(w.t, err)

@@ -94,7 +94,7 @@ const chooseRecord = `with newest as (
 	select id, generation from renamed union all select id, generation from taken`
 
 // beginEpoch replaces the previous epoch, in any process, waits for its transactions, and reads what they have
-// recorded. It chooses the record as [consumer.Ledger].Resume describes, so the epoch's key may have another
+// recorded. It chooses the record as [driver.EventLedger].Resume describes, so the epoch's key may have another
 // generation.
 func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key recordKey, adopt bool) (*epoch, error) {
 	first := &row{}

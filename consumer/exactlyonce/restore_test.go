@@ -20,6 +20,8 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
@@ -39,12 +41,12 @@ func TestRecord_ChangedRowRejectsWrites(t *testing.T) {
 
 		// The next call fails without an effect, and so does its retry.
 		for range 2 {
-			require.ErrorIs(t, a.handle(2, 2), consumer.ErrLedgerChanged)
+			require.ErrorIs(t, a.handle(2, 2), driver.ErrLedgerChanged)
 		}
 		w.requireEffects(2)
 
 		// The ledger still reports the lost event, so that the checkpoint shows what is missing.
-		require.Equal(t, []consumer.Range{{From: 0, To: 1}}, a.ledger.Record().Applied)
+		require.Equal(t, []seqset.Range{{From: 0, To: 1}}, a.ledger.Record().Applied)
 	})
 }
 
@@ -69,7 +71,7 @@ func TestRecord_FillsHolesOnlyWithRecordedEvents(t *testing.T) {
 
 	// The next call uses the second row.
 	a.occupyLastUsedRow()
-	require.ErrorIs(t, a.handle(last+1, last+1), consumer.ErrLedgerChanged)
+	require.ErrorIs(t, a.handle(last+1, last+1), driver.ErrLedgerChanged)
 }
 
 // After pg_restore, even a row that is as it was at the backup rejects writes. Otherwise its next event could overtake
@@ -88,7 +90,7 @@ func TestRestore_DumpEndsEpoch(t *testing.T) {
 	// The next call uses the second row, on a connection that works.
 	a.occupyLastUsedRow()
 	a.replaceConnections()
-	require.ErrorIs(t, a.handle(3, 3), consumer.ErrLedgerChanged)
+	require.ErrorIs(t, a.handle(3, 3), driver.ErrLedgerChanged)
 }
 
 // If a copy of the server replaces it, the tables are still in the same files. An unchanged row must reject writes all
@@ -113,7 +115,7 @@ func TestRestore_ReplacedServerEndsEpoch(t *testing.T) {
 	// The next call uses the second row, on a connection that works.
 	a.occupyLastUsedRow()
 	a.replaceConnections()
-	require.ErrorIs(t, a.handle(3, 3), consumer.ErrLedgerChanged)
+	require.ErrorIs(t, a.handle(3, 3), driver.ErrLedgerChanged)
 }
 
 // Idle partitions verify their records all the time, so that must not cost a takeover.
@@ -159,7 +161,7 @@ func TestVerify_DetectsDeletedRecord(t *testing.T) {
 		require.NoError(t, a.handle(0, 6))
 
 		w.exec(`delete from tenure_stream`)
-		require.ErrorIs(t, a.ledger.Verify(t.Context()), consumer.ErrLedgerChanged)
+		require.ErrorIs(t, a.ledger.Verify(t.Context()), driver.ErrLedgerChanged)
 	})
 }
 
@@ -202,7 +204,7 @@ func TestRecord_IdentitySurvivesRestoreButNotNewTables(t *testing.T) {
 	w.exec(`truncate tenure_identity`)
 	w.exec(Schema)
 	require.NotEqual(t, original, a.recordIdentity("effects"))
-	require.ErrorIs(t, a.handle(0, 0), consumer.ErrLedgerChanged)
+	require.ErrorIs(t, a.handle(0, 0), driver.ErrLedgerChanged)
 
 	// The backup brings the old one back.
 	restore()

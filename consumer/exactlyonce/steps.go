@@ -53,12 +53,12 @@ func Steps[Tx, C any](
 		return job.Steps(func(context.Context, job.Part, *C) (bool, error) { return false, errors.ErrUnsupported })
 	}
 
-	return job.WithLedger(func(_ context.Context, part job.Part) (job.Ledger, error) {
+	return job.WithLedger(func(_ context.Context, part job.Part) (driver.PartLedger, error) {
 		return &partLedger[Tx, C]{db: db, name: name, part: part, step: step}, nil
 	})
 }
 
-// partLedger is the [job.Ledger] of a part.
+// partLedger is the [driver.PartLedger] of a part.
 type partLedger[Tx, C any] struct {
 	db   *Database[Tx]
 	name string

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/driver/stall"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -178,7 +179,7 @@ func TestStallLimit_OpeningLedgerGetsMinute(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		// Opening is slow, both for the steps and for the check at the end.
 		d := newDatabase(t)
-		p := f.start("a", WithLedger(func(ctx context.Context, part Part) (Ledger, error) {
+		p := f.start("a", WithLedger(func(ctx context.Context, part Part) (driver.PartLedger, error) {
 			if err := work(ctx, 50*time.Second); err != nil {
 				return nil, err
 			}
@@ -190,10 +191,11 @@ func TestStallLimit_OpeningLedgerGetsMinute(t *testing.T) {
 	})
 }
 
+// A ledger applies the limit itself, after a wait of up to a minute. The job limits the sum.
 func TestStallLimit_AppliesToStepOfLedger(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		d := newDatabase(t)
-		d.onStep = func(string) error { return work(t.Context(), stallLimit+time.Second) }
+		d.onStep = func(string) error { return work(t.Context(), time.Minute+stallLimit+time.Second) }
 
 		p := f.start("a", d.handler(), maxAttempts(1), withStallLimit)
 		require.Equal(t, map[string]string{"0": balancer.ErrStalled.Error()}, p.failed())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer/internal/cursor"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // Part identifies an owned part of a job.
@@ -21,7 +22,7 @@ type Part struct {
 
 	// Attempt is the number of this attempt, starting at 1. It is one more than the attempts that have counted toward
 	// Options.MaxAttempts since the part's last stored step, in any process. So a transient error does not raise it, and
-	// the call after a successful step has 1 again. It is 0 if a ledger is opened only for [Ledger].Done.
+	// the call after a successful step has 1 again. It is 0 if a ledger is opened only for [driver.PartLedger].Done.
 	Attempt int
 
 	log *zap.Logger // nil unless a job has created the part
@@ -43,7 +44,7 @@ type Handler struct {
 	// Exactly one of these is set.
 	step          stepFunc
 	interruptible func(ctx context.Context, part Part, call *Call) (done bool, err error)
-	openLedger    func(ctx context.Context, part Part) (Ledger, error)
+	openLedger    func(ctx context.Context, part Part) (driver.PartLedger, error)
 
 	cursorProblems []string
 }

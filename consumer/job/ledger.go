@@ -16,22 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// Ledger is a destination that records the progress of one part atomically with its effects. The ledger, not etcd, is
-// the source of truth for that progress. Package exactlyonce implements it for Postgres. Its methods are never called
-// concurrently.
-type Ledger interface {
-	// Step does the next piece of work from the ledger's own cursor, and reports whether the part is done. The first
-	// 200 bytes of progress are stored in etcd, for display only.
-	Step(ctx context.Context) (done bool, progress string, err error)
-
-	// Done reports whether the ledger records the part as done. It must not change anything.
-	Done(ctx context.Context) (bool, error)
-
-	// Close releases the ledger's resources. Its error is only logged.
-	Close() error
-}
-
-// WithLedger returns a handler that processes a part in steps, like [Steps], but leaves the cursor to a [Ledger].
+// WithLedger returns a handler that processes a part in steps, like [Steps], but leaves the cursor to a ledger.
 //
 // open is called before the first step, and its error is treated like a step's. The ledger is closed when the part is
 // done or moves, and after a failed step: the retry opens a new one. So Part.Attempt is that of the ledger's first
@@ -44,7 +29,9 @@ type Ledger interface {
 // process does not own these parts, so Part.FencingToken and Part.Attempt are 0. Parts that are not done according to
 // their ledger, for example after a restore from a backup, are processed again. A failed check is retried like a step,
 // and Run returns the last error.
-func WithLedger(open func(ctx context.Context, part Part) (Ledger, error)) Handler {
+//
+// It is for package exactlyonce, and not part of the stable API.
+func WithLedger(open func(ctx context.Context, part Part) (driver.PartLedger, error)) Handler {
 	return Handler{openLedger: open}
 }
 
@@ -53,10 +40,10 @@ const maxProgress = 200
 
 // lazyLedger opens a ledger during the first call that needs it, so that the rules for calls also apply to opening.
 type lazyLedger struct {
-	open    func(ctx context.Context, part Part) (Ledger, error)
+	open    func(ctx context.Context, part Part) (driver.PartLedger, error)
 	owner   driver.LedgerOwner // zero if the process does not own the part
 	overdue func()             // called if a step ignores its deadline, see stall.Call
-	opened  Ledger
+	opened  driver.PartLedger
 }
 
 func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
@@ -73,10 +60,7 @@ func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
 		return tenure.Permanent(errors.New("the function of WithLedger returned neither a ledger nor an error"))
 	}
 
-	if own, ok := opened.(driver.Ledger); ok {
-		own.Attach(l.owner)
-	}
-
+	opened.Attach(l.owner)
 	l.opened = opened
 	return nil
 }
@@ -91,10 +75,8 @@ func (l *lazyLedger) step(ctx context.Context, part Part, _ tenure.Position) (te
 		return tenure.Position{}, false, err
 	}
 
-	// Such a ledger applies both limits itself, see driver.LedgerOwner.
-	if _, isOwn := l.opened.(driver.Ledger); isOwn {
-		limit += stall.LedgerLimit(limit)
-	}
+	// The ledger applies both limits itself, see driver.LedgerOwner.
+	limit += stall.LedgerLimit(limit)
 
 	var done bool
 	var progress string

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -36,7 +37,7 @@ func newDatabase(t *testing.T) *database {
 }
 
 func (d *database) handler() Handler {
-	return WithLedger(func(_ context.Context, part Part) (Ledger, error) {
+	return WithLedger(func(_ context.Context, part Part) (driver.PartLedger, error) {
 		d.opened.add(part.ID)
 		return &table{d, part}, nil
 	})
@@ -71,6 +72,8 @@ func (l *table) Done(context.Context) (bool, error) {
 	l.questions.add(l.part.ID)
 	return l.add(l.part.ID, 0) == rowsPerPart, l.onDone(l.part.ID)
 }
+
+func (*table) Attach(driver.LedgerOwner) {}
 
 func (l *table) Close() error {
 	l.closed.add(l.part.ID)
@@ -144,7 +147,7 @@ func TestLedger_DoneErrorFailsRun(t *testing.T) {
 
 func TestLedger_OpenFailureFailsPart(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
-		open := func(context.Context, Part) (Ledger, error) { return nil, errBroken }
+		open := func(context.Context, Part) (driver.PartLedger, error) { return nil, errBroken }
 		require.Equal(t, map[string]string{"0": "broken"}, f.start("a", WithLedger(open), maxAttempts(2)).failed())
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // hooks is the ledger of a part with one step. It calls hook with the name of each method.
@@ -27,6 +28,7 @@ func (h hooks) Done(context.Context) (bool, error) {
 	return true, nil
 }
 
+func (hooks) Attach(driver.LedgerOwner) {}
 func (h hooks) Close() error {
 	h.hook("Close")
 	return nil
@@ -48,7 +50,7 @@ func TestSlowCall_IsReportedForEachMethod(t *testing.T) {
 						<-over
 					}
 				}}
-				p := f.start("a", WithLedger(func(context.Context, Part) (Ledger, error) {
+				p := f.start("a", WithLedger(func(context.Context, Part) (driver.PartLedger, error) {
 					ledger.hook("open")
 					return ledger, nil
 				}))

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sort"
+	"strconv"
 	"time"
 
 	"github.com/tenure-go/tenure"
@@ -26,7 +27,12 @@ type broker struct {
 	expired    int   // so many of them
 	next       int64 // the number of the next event
 	generation int
+	isUnnamed  bool          // The bounds do not state the generation.
+	lost       []*event      // of all generations
 	changed    chan struct{} // closed by the next event
+
+	rateLimit int             // requests per second, or 0
+	requests  []time.Duration // that were granted within the last second
 
 	holds       int   // steps that keep producers away
 	highestRead int64 // The group may take the numbers up to this one for handled.
@@ -76,7 +82,7 @@ func (l *eventLog) publish() *event {
 	}
 
 	// If the stream grows back before anyone notices a truncation, the events with reused numbers are missed.
-	if e.number <= l.highestRead {
+	if l.awaitsStart || w.excuses(limitRegrowth, e.number <= l.highestRead) {
 		e.fate = fateUnsure
 	}
 
@@ -100,9 +106,46 @@ func (l *eventLog) burst(s step) {
 
 func (l *eventLog) publishLarge(step) { l.publish().size = 900 << 10 }
 
+// publishSlowKey publishes the events of a key whose calls are slow for a while.
+func (l *eventLog) publishSlowKey(s step) {
+	w := l.world()
+	s.How = string(failSlow)
+	f := w.newFault(s)
+
+	for range 1 + 8*s.N {
+		e := l.publish()
+		e.key = fmt.Sprint("slow", s.Machine)
+		e.poison = f
+	}
+
+	w.await(f)
+}
+
+// throttle limits the partition to a few requests a second. Further ones get a RetryAfter.
+func (l *eventLog) throttle(s step) {
+	l.rateLimit = 1 + s.N
+
+	if s.For != forever {
+		l.world().sleep(s.For.get())
+		l.rateLimit = 0
+	}
+}
+
+// upgrade makes the bounds state the generation.
+func (l *eventLog) upgrade(step) { l.isUnnamed = false }
+
+// isBrokerSound reports whether the owner's reader gets each new event.
+func (l *eventLog) isBrokerSound() bool {
+	return l.rateLimit == 0 && l.currentRun().drops == 0 && !l.isTruncated()
+}
+
 // lose removes events from the stream. A process may still have them in its buffer.
 func (l *eventLog) lose(events []*event) {
 	for _, e := range events {
+		if e.fate != fateGone {
+			l.lost = append(l.lost, e)
+		}
+
 		e.fate = fateGone
 
 		// An event that keeps failing would block its partition even now, until an operator restarts that.
@@ -123,7 +166,7 @@ func (l *eventLog) compact(s step) {
 // mayLoseEvents reports whether the group can notice a change of the bounds. Nothing is promised otherwise.
 func (l *eventLog) mayLoseEvents() bool {
 	g := l.p.group
-	return g.spec.Program.Bounds || (l.program().Bounds && !g.w.deploying)
+	return g.spec.Program.with(nil).Bounds || (l.program().Bounds && !g.w.deploying)
 }
 
 // expire drops all but the latest events.
@@ -150,6 +193,7 @@ func (l *eventLog) recreate(step) {
 	l.lose(l.events)
 	l.broker = broker{
 		generation: l.generation + 1, changed: l.changed, holds: l.holds, highestRead: -1, survivor: notTruncated,
+		lost: l.lost, rateLimit: l.rateLimit,
 	}
 	l.skipsInARow = 0
 }
@@ -160,12 +204,18 @@ func (l *eventLog) truncate(s step) {
 		l.p.group.w.brokerOutage(step{For: 10 * second})
 	}
 
+	// A zone fails with both the broker and the owner. When the producers reconnect, they send what they have buffered.
+	if owner := l.p.owner; s.How == "with owner" && owner != nil {
+		l.world().goStep(func() { owner.process.crashAndRestart(step{}) })
+		defer l.burst(step{N: s.N / 2})
+	}
+
 	l.truncateTo(len(l.events)-1-s.N*s.N, s.For.get())
 }
 
 func (l *eventLog) truncateTo(length int, hold time.Duration) {
 	length = max(length, l.expired)
-	if !l.mayLoseEvents() || length >= len(l.events) {
+	if !l.mayLoseEvents() || l.program().Hub || length >= len(l.events) {
 		return
 	}
 
@@ -203,16 +253,35 @@ const pollInterval = 2 * time.Second
 type stream struct{ m *member }
 
 func (s stream) Source() consumer.Source {
-	source := consumer.Source{Group: s.m.group.id, Partitions: s.m.list}
-	if s.m.program.Bounds {
+	in := s.m.program
+	source := consumer.Source{
+		Group: s.m.group.id, Partitions: s.m.list, Dense: in.Bounds && in.Dense,
+		AcceptsOffsets: in.Hub, ChecksGeneration: in.Hub,
+	}
+
+	if in.Bounds {
 		source.Bounds = s.bounds
-		source.Dense = s.m.program.Dense
+	}
+
+	if in.Bounds && !in.DefaultLag {
+		source.Lag = s.lag
+	}
+
+	if in.Latest {
+		source.Start = func(string) consumer.Start { return consumer.StartAtLatest }
 	}
 
 	return source
 }
 
-// connect takes a round trip, and fails if the broker is unreachable.
+func (s stream) lag(_ context.Context, id string, after tenure.Position) (int64, error) {
+	defer s.m.process.w.lock()()
+
+	l := s.m.group.partition(id).log
+	return int64(len(l.events) - max(l.expired, l.indexAfter(numberOf(after)))), nil
+}
+
+// connect takes a round trip, and fails if the broker is unreachable or throttles.
 func (s stream) connect(ctx context.Context, l *eventLog) error {
 	p, w := s.m.process, s.m.process.w
 	w.wait(ctx.Done(), time.Millisecond)
@@ -223,31 +292,103 @@ func (s stream) connect(ctx context.Context, l *eventLog) error {
 		return errFault
 	}
 
+	l.requests = filter(l.requests, func(at time.Duration) bool { return at > w.now()-time.Second })
+	if l.rateLimit > 0 && len(l.requests) >= l.rateLimit {
+		return tenure.RetryAfter(time.Second, errFault)
+	}
+
+	if l.rateLimit > 0 {
+		l.requests = append(l.requests, w.now())
+	}
+
 	return ctx.Err()
 }
 
 func (s stream) bounds(ctx context.Context, id string) (consumer.Bounds, error) {
-	defer s.m.process.w.lock()()
+	w := s.m.process.w
+	defer w.lock()()
 
 	l := s.m.group.partition(id).log
+	l.askedAt = w.now()
+
+	reached := l.reached()
 	if err := s.connect(ctx, l); err != nil {
 		return consumer.Bounds{}, err
 	}
 
-	return consumer.Bounds{
-		Generation: l.generationName(), Earliest: l.positionBefore(l.expired), Latest: tenure.At(l.next - 1),
-	}, nil
+	bounds := consumer.Bounds{
+		Earliest: l.positionBefore(l.expired), Latest: tenure.At(l.next - 1), NeverTruncated: s.m.program.Hub,
+	}
+	if !l.isUnnamed {
+		bounds.Generation = l.generationName()
+	}
+
+	if l.p.owner == s.m {
+		l.ownerGets(bounds, min(reached, l.reached()))
+	}
+
+	return bounds, nil
+}
+
+// reached returns the highest number of this generation that the checkpoint has, or that the owner's program was given.
+func (l *eventLog) reached() int64 {
+	if !l.isCurrent(l.checkpoint.Position) {
+		return -1
+	}
+
+	return max(l.checkpoint.Position.SequenceNumber(), l.currentRun().highestCalled)
+}
+
+// ownerGets records what bounds tell an owner that had reached a number when it asked.
+func (l *eventLog) ownerGets(bounds consumer.Bounds, reached int64) {
+	r := l.currentRun()
+	r.latest = bounds.Latest.SequenceNumber()
+	if l.p.owner.program.DefaultLag {
+		return
+	}
+
+	if bounds.Generation != "" {
+		r.namedAt = cmp.Or(r.namedAt, l.world().now())
+	}
+
+	if r.latest < reached && l.truncatedAt > 0 {
+		l.ownerMustPause()
+	}
+}
+
+func (l *eventLog) ownerMustPause() {
+	if l.evidence.by == nil && l.pausedAt < l.p.claimedAt {
+		l.evidence = outcome{l.p.owner.process, l.world().now()}
+	}
 }
 
 func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Position) (consumer.Reader[*event], error) {
 	defer s.m.process.w.lock()()
 
 	l := s.m.group.partition(p.ID).log
+	l.world().tracef("%v opens %v at %v", s.m, l.p, at)
 	l.streamsGetSequenceNumbers(at)
 
-	r := &reader{stream: s, log: l, run: l.runOf(p.FencingToken), after: at.SequenceNumber()}
+	r := &reader{
+		stream: s, log: l, run: l.runOf(p.FencingToken), token: p.FencingToken, closed: ctx.Done(), after: numberOf(at),
+		generation: at.Generation(),
+	}
+
 	r.run.reader = r
-	l.runsHaveOneGeneration(r.run, s.m, at)
+	l.runsHaveOneGeneration(r.run, at)
+
+	if r.run.highestRead < 0 && l.isCurrent(at) {
+		r.run.generation = l.generation
+	}
+
+	switch {
+	case !at.IsZero():
+		l.startAfter(s.m, r.token, r.after)
+	case s.m.program.Latest:
+		// The consumer learns of this choice only from the first event.
+		r.after = l.next - 1
+	}
+
 	if s.m.program.Blocks {
 		return r, nil
 	}
@@ -255,7 +396,10 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 	fetch := func(ctx context.Context, _ string, after tenure.Position) (page, error) {
 		defer s.m.process.w.lock()()
 
-		r.after = after.SequenceNumber()
+		if !after.IsZero() {
+			r.after = after.SequenceNumber()
+		}
+
 		return r.fetch(ctx, 50)
 	}
 
@@ -267,8 +411,13 @@ type reader struct {
 	stream stream
 	log    *eventLog
 	run    *run
-	after  int64
+	token  int64
+	closed <-chan struct{}
 
+	after      int64
+	generation string // in which it was opened
+
+	hasRead   bool
 	isDropped bool // Its connection is gone, and nothing tells it.
 	isWaiting bool // for that connection
 	repeats   bool // Its next page with events begins with one that it has returned before.
@@ -281,6 +430,11 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 	for {
 		found, err := r.fetch(ctx, limit)
 		if err != nil || !found.End.IsZero() {
+			// An event hub goes on sending the events that were requested.
+			if r.stream.m.program.Hub {
+				found.Requested = max(0, limit-len(found.Events))
+			}
+
 			return found, err
 		}
 
@@ -308,7 +462,13 @@ func (r *reader) fetch(ctx context.Context, limit int) (found page, _ error) {
 	}
 
 	from := l.indexAfter(r.after)
-	if from < l.expired {
+	switch isHub := r.stream.m.program.Hub; {
+	case isHub && r.generation != l.generationName():
+		return page{}, fmt.Errorf("generation %s is gone", r.generation)
+	case isHub && from < l.expired:
+		found.Expired = int64(l.expired - from)
+		from = l.expired
+	case from < l.expired:
 		return page{}, fmt.Errorf("%d has expired", r.after)
 	}
 
@@ -326,24 +486,44 @@ func (r *reader) fetch(ctx context.Context, limit int) (found page, _ error) {
 	}
 
 	r.run.drops = 0
-	if r.repeats && len(found.Events) > 0 && from > 0 {
-		l.world().tracef("%v gets %v of %v again", r.stream.m, l.events[from-1], l.p)
-		r.run.disorderedAt = l.world().now()
-		l.wasDisordered = true
-
-		again := r.deliver(l.events[from-1])
-		return page{Events: append([]delivered{again}, found.Events...), End: tenure.At(end)}, nil
+	if r.repeats && r.hasRead && len(found.Events) > 0 && from > 0 {
+		return r.repeat(l.events[from-1], found.Events, end), nil
 	}
 
 	if end > r.after {
+		l.startAfter(r.stream.m, r.token, r.after)
+
 		r.after = end
-		found.End = tenure.At(end)
+		r.hasRead = true
+		found.End = r.positionOf(end)
 		r.run.highestRead = max(end, r.run.highestReadIn(l.generation))
 		r.run.generation = l.generation
 		l.highestRead = max(l.highestRead, end)
 	}
 
 	return found, nil
+}
+
+// repeat returns a page that begins with an earlier event.
+func (r *reader) repeat(e *event, events []delivered, end int64) page {
+	l := r.log
+	l.world().tracef("%v gets %v of %v again", r.stream.m, e, l.p)
+	l.wasDisordered = true
+
+	// The consumer looks at a page only once the bounds have confirmed its generation.
+	if r.token == l.p.token && r.run.generation == l.generation && l.rateLimit == 0 && e.number <= r.after {
+		l.ownerMustPause()
+	}
+
+	return page{Events: append([]delivered{r.deliver(e)}, events...), End: r.positionOf(end)}
+}
+
+func (r *reader) positionOf(number int64) tenure.Position {
+	if r.stream.m.program.Hub {
+		return tenure.At(number).WithOffset(strconv.FormatInt(number, 10))
+	}
+
+	return tenure.At(number)
 }
 
 // highestReadIn returns the highest number of a generation that the run has read. It reads some again after an event
@@ -368,13 +548,12 @@ func (r *reader) hang(ctx context.Context) error {
 func (l *eventLog) pageSize() int { return cmp.Or(l.p.group.spec.Input.PageSize, 50) }
 
 func (r *reader) deliver(e *event) delivered {
-	one := delivered{Value: e, Key: e.key, Position: tenure.At(e.number), Size: e.size}
+	one := delivered{Value: e, Key: e.key, Position: r.positionOf(e.number), Size: e.size}
 
 	e.readIn = r.run
 	e.isUndecodable = e.poison.is(failUndecodable) && e.log.world().isActive(e.poison)
 	if e.isUndecodable {
 		e.failedReads++
-		r.run.undecodableAt = e.log.world().now()
 		one.Err = errFault
 		if e.isRejected {
 			one.Err = tenure.Permanent(errFault)
@@ -383,7 +562,7 @@ func (r *reader) deliver(e *event) delivered {
 
 	// Receive deletes the record of a skip before it returns the event.
 	if r.stream.m.program.isLoop() && !e.isUndecodable {
-		e.log.succeeded[one.Position.WithGeneration(*r.run.stamp)] = true
+		e.log.succeeded[tenure.At(e.number).WithGeneration(*r.run.stamp)] = true
 	}
 
 	return one

@@ -89,7 +89,12 @@ func runScenario(parent context.Context, s scenario, verbose int) (r result, _ e
 	case child.ProcessState == nil:
 		return r, err
 	case err == nil:
-		return r, json.NewDecoder(bytes.NewReader(encoded)).Decode(&r)
+		err = json.NewDecoder(bytes.NewReader(encoded)).Decode(&r)
+		if r.Known[*strictFor] > 0 && r.Violation == nil {
+			r.Violation = &violation{Rule: *strictFor, Text: "it is a known failure"}
+		}
+
+		return r, err
 	}
 
 	text := r.trace

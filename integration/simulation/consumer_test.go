@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -37,20 +40,31 @@ type eventLog struct {
 	ahead      []seqset.Range    // its list
 	runs       map[int64]*run    // by token
 
-	database        database
-	backups         []database
-	databaseChanges int
+	server
+	backups        []database
+	restores       int // including switches to another database
+	ledgerOpenedAt time.Duration
 
 	latestLoop *loop           // or nil
 	snapshot   tenure.Position // of the latest event that a Loop has handled
 
-	wasBlocked bool // The latest claim has found the checkpoint's field Blocked.
+	// What the latest claim has found: the checkpoint's field Blocked, or no checkpoint.
+	wasBlocked, wasNew bool
 
-	skips, skipsInARow int
-	succeeded          map[tenure.Position]bool // without offsets
+	awaitsStart bool    // No owner has resolved "latest" yet.
+	start       outcome // when one has
+	evidence    outcome // when the owner was given a reason to pause, unless it has
 
-	// When these have last happened, or 0. A partition may restart after a failure that is not a call's.
-	mayRestartAt, restoredAt, truncatedAt, pausedAt time.Duration
+	skips       int                      // calls of OnSkip
+	skipsInARow int                      // that were stored since the last success
+	mostSkips   int                      // in a checkpoint
+	succeeded   map[tenure.Position]bool // without offsets
+
+	movedAt int64 // the revision at which an owner has last changed what the checkpoint covers
+	refusal error // of the operator's latest command
+
+	// When these have last happened, or 0.
+	succeededAt, skipStoredAt, askedAt, restoredAt, truncatedAt, pausedAt time.Duration
 
 	wasDisordered, mayReportExpiry bool
 
@@ -58,30 +72,35 @@ type eventLog struct {
 	isMisplaced int  // steps that have given it a checkpoint without a sequence number
 }
 
-// run is what one delivery of one ownership has done.
+// run is what one delivery of one ownership was given, and has done.
 type run struct {
-	owned <-chan struct{} // closed when it ends; nil before its first call, and if calls have a deadline
-	loop  *loop           // nil for other handlers
+	loop *loop // nil for other handlers
 
-	reader       *reader // the latest one, or nil
-	stamp        *string // the generation that it has used so far, or nil
-	highestRead  int64
-	generation   int           // of that
-	drops        int           // readers that were dropped since one has last worked
-	disorderedAt time.Duration // when a reader has broken the order, or 0
+	reader        *reader // the latest one, or nil
+	stamp         *string // the generation that it has used so far, or nil
+	generation    int     // of the next two
+	highestRead   int64
+	highestCalled int64
+	drops         int // readers that were dropped since one has last worked
 
-	calls          []*eventCall // in progress
-	calledAt       time.Duration
-	firstCallAt    time.Duration // the latest one that was no retry
-	retriedAt      time.Duration
-	undecodableAt  time.Duration // when it has last read such an event, or 0
-	succeededAt    time.Duration
-	failing        map[*event]*eventCall // events that wait for a retry, and why
-	failuresInARow int                   // not counting batches that are split
-	skipsInARow    int
+	latest  int64         // in the latest bounds
+	namedAt time.Duration // when they have first stated a generation, or 0
 
-	// The size of the latest failed batch with an event, if that must be split. A success lets batches grow again.
-	splits map[*event]int
+	calls         []*eventCall // in progress
+	succeededAt   time.Duration
+	handledLostAt time.Duration         // the latest success with an event that the broker has lost
+	failing       map[*event]*eventCall // events whose latest call has failed
+}
+
+func (r *run) isReading() bool { return r.reader != nil && !isClosed(r.reader.closed) }
+
+// isIdle reports whether the program could take another event.
+func (r *run) isIdle(in program) bool {
+	if r.loop != nil {
+		return r.loop.isReceiving
+	}
+
+	return len(r.calls) < min(in.concurrency(), cmp.Or(in.CheckpointCount, math.MaxInt))
 }
 
 // event is an event of the stream.
@@ -101,7 +120,8 @@ type event struct {
 	readIn        *run // the latest that has read it
 	isUndecodable bool // in its latest read
 	failedReads   int
-	wasAlone      bool // in a call
+	wasCalled     bool
+	callsAlone    int // in which it was the only event
 
 	fate fate
 }
@@ -113,7 +133,7 @@ const (
 	fateOwed   fate = iota // It must be handled or skipped.
 	fateGone               // The broker has lost it.
 	fatePassed             // A reset has moved past it, so it must not be delivered.
-	fateUnsure             // It is one of the documented cases in which an event may be missed.
+	fateUnsure             // It may precede the start of a new group, or a documented limit lets it be missed.
 )
 
 // history is what has happened to an event since it was last reset.
@@ -129,9 +149,6 @@ type history struct {
 	attempts    []outcome    // that must
 	isPermanent bool         // One of its errors was.
 
-	failedAt  time.Duration
-	backoff   time.Duration
-	retryAt   time.Duration // within the same run
 	due       time.Duration // from RetryAfter
 	delayed   outcome
 	delayedIn *run // if only that run must know of it
@@ -148,12 +165,17 @@ const (
 func (e *event) String() string { return fmt.Sprint(e.number, e.key) }
 func (e *event) isOwed() bool   { return e.state == statePending && e.fate == fateOwed }
 
-// awaitsRetry reports whether the event's owner may be right not to call it now.
-func (e *event) awaitsRetry() bool {
-	l := e.log
-	isUnsettled := e.state == statePending || e.mayBeSkippedAgain()
+// isUnderWay reports whether the event is in a call, or may be waiting for a retry.
+func (e *event) isUnderWay() bool {
+	r := e.log.currentRun()
+	isUnsettled := e.state == statePending || e.mayBeReadAgain()
+	isInCall := slices.ContainsFunc(r.calls, func(c *eventCall) bool { return slices.Contains(c.events, e) })
 
-	return l.currentRun().failing[e] != nil || l.world().now() < e.due || (e.isUndecodable && isUnsettled)
+	// An event that has failed in an earlier run takes turns with the other retries.
+	takesTurns := e.wasCalled && e.state == statePending && len(r.failing)+len(r.calls) > 0
+	isCalled := r.loop == nil && (isInCall || r.failing[e] != nil || takesTurns)
+
+	return isCalled || e.log.world().now() < e.due || (e.isUndecodable && isUnsettled)
 }
 
 // mustPrecede reports whether a later event has to wait for this one.
@@ -167,9 +189,7 @@ type eventCall struct {
 
 	run     *run
 	events  []*event
-	isRetry bool
-
-	wasBehindOlder bool // It has failed in an outage, in which an older event has an error that is not transient.
+	isFirst bool // Its first event has never been alone in a call, and is in no batch that stays whole.
 }
 
 // inputAfterFaults is how long events keep arriving after the last step.
@@ -200,9 +220,15 @@ func (c *consumers) hasInput() bool {
 func (c *consumers) addPartition(p *partition) {
 	p.log = &eventLog{
 		broker: broker{changed: make(chan struct{}), highestRead: -1, survivor: notTruncated},
-		p:      p, work: c, runs: make(map[int64]*run), database: database{id: mainDatabase},
+		p:      p, work: c, runs: make(map[int64]*run), server: server{database: database{id: mainDatabase}},
 		succeeded: make(map[tenure.Position]bool),
 	}
+
+	p.log.isUnnamed = c.g.spec.Input.Unnamed && !c.g.spec.Program.Hub
+
+	// A partition that is added to a running group starts at its first event, and so does a snapshot.
+	isAdded := slices.ContainsFunc(c.g.partitions, func(other *partition) bool { return other.lastOwner != nil })
+	p.log.awaitsStart = c.g.spec.Program.Latest && (!isAdded || c.g.w.scenario.has("restore etcd")) && !p.log.hasSnapshots()
 
 	for range c.g.spec.Input.Backlog {
 		p.log.publish()
@@ -224,7 +250,7 @@ func (c *consumers) poison(p *partition, f *fault, n int) {
 func (c *consumers) newRunner(m *member) (runner, error) {
 	batch := func(ctx context.Context, events []delivered) error {
 		defer c.g.w.lock()()
-		return events[0].Value.log.handle(ctx, m, events, events, func() error { return nil })
+		return events[0].Value.log.handle(ctx, m, events, events, func() ([]delivered, error) { return events, nil })
 	}
 
 	in := m.program
@@ -238,15 +264,32 @@ func (c *consumers) newRunner(m *member) (runner, error) {
 		handler = consumer.Loop(m.runLoop)
 	}
 
-	return consumer.New(m.process.client, stream{m}, handler.OnSkip(m.onSkip), &consumer.Options{
+	return consumer.New(m.process.client, stream{m}, handler.OnSkip(m.onSkip), m.consumerOptions())
+}
+
+func (m *member) consumerOptions() *consumer.Options {
+	in := m.program
+	return &consumer.Options{
 		Options: m.options, Concurrency: in.Concurrency, RetryDelay: in.RetryDelay.get(), SkipAfter: in.SkipAfter,
 		MaxConsecutiveSkips: in.MaxConsecutiveSkips, CheckpointCount: in.CheckpointCount, ReadAhead: in.ReadAhead,
 		BufferBytes: int64(in.BufferBytes),
-	})
+	}
 }
 
 func (c *consumers) isResult(*member, error) bool { return false }
 func (c *consumers) endInput()                    {}
+
+func (c *consumers) checkPeriodically() {
+	for _, p := range c.g.partitions {
+		if p.log.program().hasLedger() {
+			p.log.backUp()
+		}
+
+		if c.g.w.isQuiet() && p.isUndisturbed() && p.log.isMisplaced == 0 {
+			p.log.checkDeadlines()
+		}
+	}
+}
 
 func (c *consumers) checkHistory() {
 	if !c.g.w.scenario.has("expire") {
@@ -254,7 +297,7 @@ func (c *consumers) checkHistory() {
 	}
 
 	for _, m := range c.g.members {
-		c.handledEventsDoNotExpire(m, m.countExpired())
+		m.handledEventsDoNotExpire(m.countExpired())
 	}
 }
 
@@ -285,7 +328,7 @@ func (l *eventLog) program() program { return l.p.group.spec.Program.with(l.p.gr
 
 func (l *eventLog) runOf(token int64) *run {
 	if l.runs[token] == nil {
-		l.runs[token] = &run{highestRead: -1, failing: make(map[*event]*eventCall), splits: make(map[*event]int)}
+		l.runs[token] = &run{highestRead: -1, failing: make(map[*event]*eventCall), highestCalled: -1}
 	}
 
 	return l.runs[token]
@@ -296,14 +339,14 @@ func (l *eventLog) currentRun() *run { return l.runOf(l.p.token) }
 
 // handle is every handler. It checks the call, sends a request for the events that a ledger has not omitted, and
 // records the result. If the request succeeds, so does the call, unless commit fails.
-func (l *eventLog) handle(ctx context.Context, m *member, all, fresh []delivered, commit func() error) error {
+func (l *eventLog) handle(ctx context.Context, m *member, all, fresh []delivered, commit commitFunc) error {
 	w := m.process.w
 	token := all[0].Partition.FencingToken
 	c := &eventCall{call: m.beginCall(ctx, l.p, token), run: l.runOf(token)}
 	defer c.end()
 
 	if c.isVoid() {
-		return c.abandon()
+		return c.applyLate(commit)
 	}
 
 	defer c.begin(all, fresh)()
@@ -316,7 +359,7 @@ func (l *eventLog) handle(ctx context.Context, m *member, all, fresh []delivered
 	c.callsAreNotInterrupted()
 	if c.isVoid() {
 		w.tracef("%v calls %v %v: void (%v)", m, l.p, c.events, context.Cause(ctx))
-		return c.interrupted()
+		return c.interrupted(commit)
 	}
 
 	if err != nil {
@@ -325,7 +368,7 @@ func (l *eventLog) handle(ctx context.Context, m *member, all, fresh []delivered
 		return orPanic(err)
 	}
 
-	if err := commit(); err != nil {
+	if fresh, err = commit(); err != nil {
 		w.tracef("%v calls %v %v: %v", m, l.p, c.events, err)
 		return err
 	}
@@ -333,6 +376,26 @@ func (l *eventLog) handle(ctx context.Context, m *member, all, fresh []delivered
 	w.tracef("%v calls %v %v: done", m, l.p, c.events)
 	c.succeeded(all, fresh)
 	return nil
+}
+
+// commitFunc makes the effects of a call durable. It returns the events that a ledger has not omitted.
+type commitFunc func() ([]delivered, error)
+
+// applyLate returns the result of a void call. Other destinations reject a former owner by its fencing token, but
+// Postgres does not know that.
+func (c *eventCall) applyLate(commit commitFunc) error {
+	if !c.by.program.hasLedger() || c.by.process.isDead() || c.ctx.Err() != nil {
+		return c.abandon()
+	}
+
+	applied, err := commit()
+	for _, e := range applied {
+		c.world().tracef("%v applies %v %v late", c.by, c.p, e.Value)
+		e.Value.state = stateHandled
+		e.Value.settled = c.outcome()
+	}
+
+	return err
 }
 
 // faultsOf returns the faults that a request for events may meet: the dependency's limits, and their own.
@@ -363,8 +426,10 @@ func (c *eventCall) begin(all, fresh []delivered) (end func()) {
 	}
 
 	r, first := c.run, c.events[0]
-	_, c.isRetry = r.failing[first]
-	c.checkStart(all, fresh)
+	c.isFirst = first.callsAlone == 0 && !r.failing[first].staysWhole()
+	c.callsAreLimited()
+	c.checkEvents(all, fresh)
+	r.wasGiven(all)
 
 	// A repeated event is pending again. So are the later ones of its key, because the newest must be applied last.
 	for _, one := range fresh {
@@ -374,34 +439,29 @@ func (c *eventCall) begin(all, fresh []delivered) (end func()) {
 	// The call may never return, so it counts as a failure until it does.
 	if c.isAlone() {
 		first.failures = append(first.failures, c)
-		first.wasAlone = true
-	}
-
-	if c.by.options.StallLimit == 0 {
-		r.owned = c.ctx.Done()
+		first.callsAlone++
 	}
 
 	r.calls = append(r.calls, c)
-	if c.isRetry {
-		r.retriedAt = c.began
-	}
-
 	return c.leaveRun
 }
 
-func (c *eventCall) leaveRun() {
-	r := c.run
-	r.calls = slices.DeleteFunc(r.calls, func(other *eventCall) bool { return other == c })
-	r.calledAt = c.by.process.w.now()
-	if !c.isRetry {
-		r.firstCallAt = r.calledAt
+// wasGiven records the events that the run's program gets.
+func (r *run) wasGiven(events []delivered) {
+	for _, one := range events {
+		one.Value.wasCalled = true
+		r.highestCalled = max(r.highestCalled, one.Value.number)
 	}
+}
+
+func (c *eventCall) leaveRun() {
+	c.run.calls = slices.DeleteFunc(c.run.calls, func(other *eventCall) bool { return other == c })
 }
 
 func (c *eventCall) isAlone() bool { return len(c.events) == 1 }
 
-// excuse records that the call does not count as an attempt.
-func (c *eventCall) excuse() {
+// uncount records that the call does not count as an attempt.
+func (c *eventCall) uncount() {
 	first := c.events[0]
 	first.failures = slices.DeleteFunc(first.failures, func(other *eventCall) bool { return other == c })
 }
@@ -409,11 +469,6 @@ func (c *eventCall) excuse() {
 func (e *event) reopen() {
 	if e.state == statePending || e.fate == fateGone {
 		return
-	}
-
-	// The skip was not stored, and so neither was the count.
-	if e.state == stateSkipped {
-		e.log.skipsInARow = 0
 	}
 
 	e.state = statePending
@@ -428,8 +483,12 @@ func (c *eventCall) succeeded(all, fresh []delivered) {
 	l := c.p.log
 	for _, e := range all {
 		hadSkipRecord := l.hasSkipRecord(e.Value)
-		l.succeeded[e.Position] = true
+		l.succeeded[tenure.At(e.Value.number).WithGeneration(e.Position.Generation())] = true
 		delete(c.run.failing, e.Value)
+
+		if e.Value.fate == fateGone {
+			c.run.handledLostAt = c.world().now()
+		}
 
 		// A ledger may have omitted an event because it has the number of a lost one.
 		if slices.ContainsFunc(fresh, func(one delivered) bool { return one.Value == e.Value }) {
@@ -442,9 +501,7 @@ func (c *eventCall) succeeded(all, fresh []delivered) {
 	}
 
 	l.skipsInARow = 0
-	c.run.skipsInARow = 0
-	c.run.failuresInARow = 0
-	clear(c.run.splits)
+	l.succeededAt = c.world().now()
 	c.run.succeededAt = c.world().now()
 	c.by.hasSucceeded = true
 	c.by.mayHaveWorked = true
@@ -452,10 +509,10 @@ func (c *eventCall) succeeded(all, fresh []delivered) {
 }
 
 // interrupted returns the result of a call whose context was canceled, or whose owner is fenced.
-func (c *eventCall) interrupted() error {
+func (c *eventCall) interrupted(commit commitFunc) error {
 	if !c.hasStalled() {
-		c.excuse()
-		return c.abandon()
+		c.uncount()
+		return c.applyLate(commit)
 	}
 
 	// A transient error keeps its class, and any other result is unmarked.
@@ -468,7 +525,7 @@ func (c *eventCall) interrupted() error {
 
 	// If the call has met its own deadline in time, it is a failure like any other, and the run goes on.
 	w := c.world()
-	isPrompt := w.now() < c.began+c.by.options.StallLimit+stallGrace
+	isPrompt := w.now() < c.abortsAt()
 	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && isPrompt && c.token == c.p.token {
 		c.fault = &fault{how: how}
 		c.failed()
@@ -478,54 +535,23 @@ func (c *eventCall) interrupted() error {
 	return err
 }
 
-func (c *eventCall) failed() {
-	w, r, how, first := c.by.process.w, c.run, c.fault.how, c.events[0]
-	c.by.failed(c.p)
-
-	// A batch of one key may stay whole after a transient error.
-	heads := filter(c.events, func(e *event) bool {
+// heads returns the first event of each key in the call.
+func (c *eventCall) heads() []*event {
+	return filter(c.events, func(e *event) bool {
 		precedes := func(older *event) bool { return older.number < e.number && older.mustPrecede(e, c.by.program) }
 		return !slices.ContainsFunc(c.events, precedes)
 	})
+}
 
-	if !c.isAlone() && (len(heads) > 1 || !how.isTransient()) {
-		for _, e := range c.events {
-			r.splits[e] = len(c.events)
-		}
+func (c *eventCall) failed() {
+	how, first := c.fault.how, c.events[0]
+	c.by.failed(c.p)
+
+	for _, e := range c.events {
+		c.run.failing[e] = c
 	}
 
-	// The halves are tried immediately.
-	if !c.isAlone() && !how.isTransient() {
-		return
-	}
-
-	for older, by := range r.failing {
-		// Calls that meet their deadlines at the same instant may be counted in either order.
-		isOlder := older.number < first.number && !by.fault.how.isTransient() && older.failedAt < w.now()
-		c.wasBehindOlder = c.wasBehindOlder || (isOlder && r.isInOutage(c.by.program))
-	}
-
-	r.failuresInARow++
-	for _, e := range heads {
-		// A split does not double the backoff, so the model counts only the failures of single events.
-		in := c.by.program
-		if r.failing[e] == nil {
-			e.backoff = 0
-		}
-
-		delay := in.retryDelay()
-		if c.isAlone() {
-			e.backoff = max(in.retryDelay(), min(2*e.backoff, maxBackoff))
-			delay = e.backoff
-		}
-
-		if !c.leadsToSkip() {
-			delay = min(delay, probeInterval)
-		}
-
-		r.failing[e] = c
-		e.failedAt = w.now()
-		e.retryAt = w.now() + delay
+	for _, e := range c.heads() {
 		if how == failAfter {
 			c.delay(e)
 		}
@@ -534,26 +560,17 @@ func (c *eventCall) failed() {
 	switch {
 	case !c.isAlone():
 	case how.isTransient():
-		c.excuse()
+		c.uncount()
 	default:
 		first.isPermanent = first.isPermanent || how == failPermanent
 		c.countAttempt()
 	}
 }
 
-// probeInterval is how far an outage can shorten a backoff.
-const probeInterval = 8 * time.Second
-
-// leadsToSkip reports whether the call's error is of a class that counts toward a skip.
-func (c *eventCall) leadsToSkip() bool {
-	return c.fault.how == failPermanent || (c.by.program.SkipAfter > 0 && !c.fault.how.isTransient())
-}
-
 // maxStoredRetries is the number of failing events whose attempts and delays a checkpoint has.
 const maxStoredRetries = 250
 
 func (c *eventCall) delay(e *event) {
-	e.retryAt = 0
 	e.due = c.by.process.w.now() + c.fault.delay
 	e.delayed = c.outcome()
 
@@ -569,11 +586,11 @@ func (c *eventCall) countAttempt() {
 	e, l := c.events[0], c.p.log
 	isUnsettled := func(older *event) bool {
 		isBeingSkipped := older.state == stateSkipped && l.world().now()-older.settled.at < time.Second
-		return older.state == statePending || isBeingSkipped
+		return older.state == statePending || isBeingSkipped || c.run.failing[older] != nil
 	}
 
 	isOldest := e.fate == fateOwed && !slices.ContainsFunc(l.events[:e.index], isUnsettled)
-	if isOldest && len(c.run.failing) <= 1 && c.by.program.SkipAfter > 0 {
+	if isOldest && !l.hasLostEvents() && c.by.program.SkipAfter > 0 {
 		e.attempts = append(e.attempts, c.outcome())
 	}
 }
@@ -591,16 +608,10 @@ func (m *member) onSkip(ctx context.Context, one delivered, _ error) error {
 
 	w.tracef("%v skips %v %v", m, l.p, e)
 	r := l.runOf(one.Partition.FencingToken)
-	e.goodEventsAreNotSkipped(m)
-	e.outagesSkipOnlyOldest(m, r)
-
 	l.skips++
-	r.skipsInARow++
-	l.consecutiveSkipsAreLimited(r)
-
-	if e.state != stateSkipped && e.fate == fateOwed {
-		l.skipsInARow++
-		l.consecutiveSkipsSurviveMoves()
+	if e.fate == fateOwed {
+		e.goodEventsAreNotSkipped(m)
+		e.skipsHappenOnce(m)
 	}
 
 	if !l.database.has(e) {
@@ -636,28 +647,117 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 
 	switch kind, _, _ := strings.Cut(key, "/"); {
 	case kind == "checkpoint":
-		covered := filter(l.events, l.covers)
-		wasBlocked := l.checkpoint.State.Blocked
-		l.checkpoint, _, _ = record.DecodeCheckpoint([]byte(after))
-		l.ahead, _, _ = seqset.Decode(l.checkpoint.State.Ahead, record.NullableNumber(l.checkpoint.Position))
-
-		// The model follows an operator's edit at once, but its watch may still deliver checkpoints from before that.
-		if l.checkpoint.OwnerID != operatorID && p.token > p.editedAt {
-			l.wasRewound(filter(covered, func(e *event) bool { return !l.covers(e) }))
-			l.checkCheckpoint()
-			l.onlyReadyOwnersSetBlocked(wasBlocked)
-		}
+		l.checkpointChanged(after)
 
 	case strings.HasPrefix(key, "report/failure/") && after != "":
 		l.namedEventsHaveFailedAlone()
 
-	case kind == "skipped" && after == "":
-		l.skipRecordsStay(key, decode[groups.SkippedEvent](before))
+	case kind == "skipped":
+		number, _ := strconv.ParseInt(path.Base(key), 10, 64)
+		l.skipChanged(number, decode[groups.SkippedEvent](before), decode[groups.SkippedEvent](after))
 
 	case key == "control/pause/"+p.id && decode[groups.Control](after).Failed:
 		l.pausesHaveCause(decode[groups.Control](after))
+		l.brokenStreamsPause()
 		l.pausedAt = l.world().now()
+		l.evidence = outcome{}
 		l.attend()
+	}
+}
+
+func (c *consumers) load(p *partition) {
+	p.log.setCheckpoint(c.g.records["checkpoint/"+p.id])
+	p.log.skipsInARow = 0
+}
+
+func (l *eventLog) setCheckpoint(value string) {
+	l.checkpoint, _, _ = record.DecodeCheckpoint([]byte(value))
+	l.ahead, _, _ = seqset.Decode(l.checkpoint.State.Ahead, record.NullableNumber(l.checkpoint.Position))
+	l.mostSkips = max(l.mostSkips, l.checkpoint.State.Skips)
+}
+
+func (l *eventLog) checkpointChanged(value string) {
+	before, covered := l.checkpoint, filter(l.events, l.covers)
+	l.setCheckpoint(value)
+
+	writer, revision, _ := strings.Cut(l.checkpoint.OwnerID, "@")
+	if readAt, err := strconv.ParseInt(revision, 10, 64); err == nil {
+		l.editsKeepProgress(readAt)
+	}
+
+	if writer == operatorID {
+		return
+	}
+
+	if before.Position != l.checkpoint.Position || before.State.Ahead != l.checkpoint.State.Ahead {
+		l.movedAt = l.p.group.revision
+	}
+
+	// The model follows an operator's edit at once, but its watch may still deliver checkpoints from before that.
+	if l.p.token > l.p.editedAt {
+		l.wasRewound(filter(covered, func(e *event) bool { return !l.covers(e) }))
+		l.resetsAreCarriedOutOnce()
+		l.onlyReadyOwnersSetBlocked(before.State.Blocked)
+
+		// The first checkpoint of a new group can reach the model before its reader does.
+		if !l.wasNew || !before.Position.IsZero() || !l.program().Latest {
+			l.checkpointsCoverOnlySettledEvents()
+			l.skipsAreRecorded()
+		}
+	}
+}
+
+func (l *eventLog) skipChanged(number int64, before, after groups.SkippedEvent) {
+	if after.OwnerID != "" {
+		l.skipStoredAt = l.world().now()
+	}
+
+	l.skipRecordsStay(number, before, after)
+
+	// A success between OnSkip and the write ends the series.
+	e := l.numbered(number)
+	isByOwner := after.OwnerID != "" && !strings.HasPrefix(after.OwnerID, operatorID)
+	if isByOwner && e != nil && e.state == stateSkipped && e.settled.at > l.succeededAt {
+		l.skipsInARow++
+		l.consecutiveSkipsAreLimited()
+	}
+}
+
+// reportedEvent returns the event that the partition reports as failing, or nil if that is none that it owes.
+func (l *eventLog) reportedEvent() *event {
+	report := l.p.condition()
+	if report.Count == 0 || report.SequenceNumber == nil || l.isTruncated() {
+		return nil
+	}
+
+	if e := l.numbered(*report.SequenceNumber); e != nil && e.isOwed() && !l.hasLostEvents() {
+		return e
+	}
+
+	return nil
+}
+
+// startAfter records that an owner without a checkpoint has resolved "latest" to a number.
+func (l *eventLog) startAfter(m *member, token, number int64) {
+	if !m.program.Latest || !l.wasNew || token != l.p.token || l.hasSnapshots() || l.p.isFenced(m, token) {
+		return
+	}
+
+	l.latestIsResolvedOnce(number)
+
+	l.wasNew = false
+	l.awaitsStart = false
+	l.start = outcome{m.process, l.world().now()}
+	l.highestRead = max(l.highestRead, number)
+
+	for _, e := range l.events {
+		switch {
+		case e.fate == fateGone:
+		case e.number <= number:
+			e.fate = fateUnsure
+		case l.truncatedAt == 0:
+			e.fate = fateOwed
+		}
 	}
 }
 
@@ -680,7 +780,7 @@ func (l *eventLog) wasRewound(uncovered []*event) {
 
 // wasReset updates the model after an operator's reset. A position of an earlier generation passes no event.
 func (l *eventLog) wasReset(c tenure.Checkpoint) {
-	last := c.Position.SequenceNumber()
+	last := numberOf(c.Position)
 	if !l.isCurrent(c.Position) {
 		last = -1
 	}
@@ -735,6 +835,8 @@ func (l *eventLog) wasTruncatedByHand(last int64) {
 }
 
 func (l *eventLog) wasSkippedByHand(e *event) {
+	// If the event has just succeeded, no checkpoint has shown that, and it gets a record nevertheless.
+	e.hadSkipRecord = false
 	if !l.database.has(e) {
 		e.history = history{state: stateSkipped}
 	}
@@ -751,31 +853,18 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 	var blocking []*event
 	waiting := 0 // bytes
 
-	share := cmp.Or(in.BufferBytes, 64<<20)
-	if owner := l.p.owner; owner != nil {
-		share /= max(owner.share(), len(owner.owned()))
-
-		// Poll buffers each page whole, so one partition can use up the shares of the others.
-		if !in.Blocks && len(owner.owned()) > 1 && l.pageSize()*eventBytes(nil) > share {
-			share = 0
-		}
-
-		// So can one large event.
-		if slices.ContainsFunc(owner.owned(), func(p *partition) bool { return p != l.p && p.log.holdsMoreThan(share) }) {
-			share = 0
-		}
-	}
-
+	share := l.bufferShare(in)
 	for _, e := range l.events {
 		// A ledger may have applied an event that heads a failed batch. After a reset, such events also fill the buffer.
 		isDelivered := e.state == statePending || blocks(e) || (in.hasLedger() && !l.covers(e))
-		if !isDelivered || e.fate == fateGone || e.fate == fatePassed {
+		isBeforeStart := e.fate == fateUnsure && l.covers(e)
+		if !isDelivered || isBeforeStart || e.fate == fateGone || e.fate == fatePassed {
 			continue
 		}
 
 		// The documented limits at which all keys stop.
 		isFull := waiting >= share || len(blocking) >= 2*cmp.Or(in.ReadAhead, 1000)
-		if len(blocking) > 0 && isFull {
+		if len(blocking) > 0 && l.world().excuses(limitFullBuffer, isFull) {
 			break
 		}
 
@@ -800,11 +889,6 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 	return all, len(blocking) > 0
 }
 
-// holdsMoreThan reports whether the partition's buffer may hold an event of more than so many bytes.
-func (l *eventLog) holdsMoreThan(bytes int) bool {
-	return slices.ContainsFunc(l.events, func(e *event) bool { return e.size > bytes && e.state == statePending })
-}
-
 // eventBytes returns how much of BufferBytes an event uses, at most. nil stands for an ordinary one.
 func eventBytes(e *event) int {
 	const ordinary, overhead = 1 << 10, 410
@@ -815,52 +899,15 @@ func eventBytes(e *event) int {
 	return e.size + overhead
 }
 
-func (c *eventCall) staysWholeForever() bool {
-	first := c.events[0]
-	isOfOtherKey := func(e *event) bool { return !first.mustPrecede(e, c.by.program) }
-	isCause := func(e *event) bool { return e.poison == c.fault }
-
-	return c.fault.is(failAfter) && c.fault.isLasting() && slices.ContainsFunc(c.events, isCause) &&
-		!slices.ContainsFunc(c.events[1:], isOfOtherKey)
-}
-
-// isStuck reports whether an event will never succeed, and the program will not skip it either.
-func (l *eventLog) isStuck(e *event) bool {
-	// A batch of one key stays whole after RetryAfter, so its good events wait too, even those that a ledger omits. The
-	// broker may have lost its first event since it was read.
-	for _, c := range l.currentRun().failing {
-		if slices.Contains(c.events, e) && c.staysWholeForever() {
-			return true
-		}
-	}
-
-	if l.failsLoop(e) {
-		return true
-	}
-
-	if (e.state != statePending && !e.mayBeSkippedAgain()) || !e.poison.isLasting() {
-		return false
-	}
-
-	in, how := l.program(), e.poison.how
-	limit := l.world().options.StallLimit.get()
-	stallsFirst := limit > 0 && e.poison.slow >= limit
-	isPermanent := (how == failPermanent && !stallsFirst) || (how == failUndecodable && e.isRejected)
-	isSkippable := isPermanent || (in.SkipAfter > 0 && !how.isTransient())
-
-	// With concurrency, the count of consecutive skips is approximate, but it is never more than all skips.
-	return !isSkippable || l.skips >= in.maxSkips()
-}
-
-// lacksExcuse reports whether the partition has kept its consumer from being ready since the last tick: its run is new,
-// or it was not blocked before, and has read an event that no requested delay holds back.
-func (p *partition) lacksExcuse() bool {
+// needsSuccess reports whether the partition has kept its consumer from being ready since the last tick: its run is
+// new, or it was not blocked before, and has read an event that no requested delay holds back.
+func (p *partition) needsSuccess() bool {
 	l, w := p.log, p.group.w
 	r := l.currentRun()
 
 	due, _ := l.due(p.owner.program, func(e *event) bool { return e.due > 0 })
 	isRead := len(due) > 0 && due[0].number <= r.highestReadIn(l.generation)
-	hasWork := isRead && w.persists([2]any{r, due[0]}, 0, !l.wasBlocked)
+	hasWork := isRead && !w.within(0, [2]any{r, due[0]}, l.wasBlocked)
 
 	return hasWork || w.now()-p.claimedAt < 4*time.Second
 }
@@ -879,7 +926,7 @@ func (c *consumers) remaining(p *partition) (n int, isStuck bool) {
 	}
 
 	if n > 0 || !isStuck {
-		n += count(l.events, (*event).mayBeSkippedAgain)
+		n += count(l.events, (*event).mayBeReadAgain)
 	}
 
 	if c.hasInput() || l.isAttended {

@@ -6,10 +6,14 @@
 //
 // Each rule is a function, and a violation has the name of the function that found it.
 //
-//	rules_group_test.go      ownership, placement, health and shutdown, for all kinds of groups
-//	rules_consumer_test.go   events, checkpoints, failures, skips and ledgers
-//	rules_job_test.go        parts, steps and attempts
-//	rules_plain_test.go      trust, fences and linearizability
+//	rules_group_test.go       ownership, placement, health and shutdown, for all kinds of groups
+//	rules_consumer_test.go    events, checkpoints, failures, skips and ledgers
+//	rules_loop_test.go        acknowledgements
+//	rules_job_test.go         parts, steps and attempts
+//	rules_plain_test.go       trust, fences and linearizability
+//	rules_processor_test.go   the four calls of the checkpoint store
+//	excuses_test.go           the documented limits of these promises
+//	known_test.go             where Tenure does not keep them yet
 //
 // # How it works
 //
@@ -25,8 +29,10 @@
 //	process_test.go, group_test.go       the fleet, and its records in etcd
 //	steps_test.go, fault_test.go         what happens to it
 //	operator_test.go                     what operators do, through the functions that the command calls
-//	consumer_test.go, job_test.go,
-//	plain_test.go                        the programs, and their models
+//	verdict_test.go                      what rules are made of
+//	consumer_test.go, loop_test.go,
+//	job_test.go, plain_test.go,
+//	processor_test.go                    the programs, and their models
 //	broker_test.go, ledger_test.go       a consumer's source and its database
 //	child_test.go, shrink_test.go,
 //	simulation_test.go                   running, shrinking and replaying scenarios

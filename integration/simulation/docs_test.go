@@ -46,7 +46,7 @@ func parseRules(t *testing.T) (rules []string) {
 		require.NoError(t, err)
 
 		for _, declaration := range file.Decls {
-			if f, ok := declaration.(*ast.FuncDecl); ok && mentions(f, "violatedf") {
+			if f, ok := declaration.(*ast.FuncDecl); ok && mentions(f, "expectf") {
 				rules = append(rules, f.Name.Name)
 			}
 		}
@@ -63,4 +63,34 @@ func mentions(f *ast.FuncDecl, name string) bool {
 	}
 
 	return false
+}
+
+// Each excuse quotes the documentation.
+func TestLimits_AreDocumented(t *testing.T) {
+	t.Parallel()
+
+	for _, one := range parseLimits(t) {
+		text, err := os.ReadFile(fromRoot(one.file))
+		require.NoError(t, err)
+
+		words := strings.Join(strings.Fields(strings.ReplaceAll(string(text), "//", "")), " ")
+		if !strings.Contains(words, one.quote) {
+			t.Errorf("%s does not say %q, so %q is no excuse", one.file, one.quote, one.name)
+		}
+	}
+}
+
+// parseLimits returns all values of the type limit.
+func parseLimits(t *testing.T) (all []limit) {
+	t.Helper()
+
+	text, err := os.ReadFile("excuses_test.go")
+	require.NoError(t, err)
+
+	for _, match := range regexp.MustCompile(`limit\{"(.+)", "(.+)", "(.+)"\}`).FindAllStringSubmatch(string(text), -1) {
+		all = append(all, limit{match[1], match[2], match[3]})
+	}
+
+	require.Len(t, all, strings.Count(string(text), "limit{"), "each limit must be on one line")
+	return all
 }

@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -22,6 +23,7 @@ const (
 	failPanic     failure = "panic"
 	failHang      failure = "hang" // until the fault ends or the context is canceled
 	failDeaf      failure = "deaf" // until the fault ends
+	failSlow      failure = "slow" // It succeeds in the end.
 	failKill      failure = "kill" // the process, as by running out of memory
 
 	// These make something else fail.
@@ -102,28 +104,15 @@ type outcome struct {
 	at time.Duration
 }
 
+func (c *call) String() string   { return fmt.Sprintf("the call of %v in %v", c.by, c.p) }
 func (c *call) world() *world    { return c.by.process.w }
 func (c *call) outcome() outcome { return outcome{c.by.process, c.by.process.w.now()} }
-
-// mayForget reports whether a crash, a fault of etcd or an operator came before an outcome had to be stored. That is
-// the only excuse for a repeat, a forgotten attempt and a forgotten delay.
-func (p *partition) mayForget(o outcome, storedWithin time.Duration) bool {
-	w := p.group.w
-	to := o.at + storedWithin + w.requests()
-
-	hasCrashed := o.by.isDead() && o.by.stoppedAt <= to
-	return hasCrashed || o.by.faults.overlap(o.at, to) || w.etcdFaults.overlap(o.at, to) || p.takenAway.overlap(o.at, to)
-}
-
-// mayForgetMark is mayForget for what is stored within a CheckpointInterval.
-func (p *partition) mayForgetMark(o outcome) bool {
-	return p.mayForget(o, p.group.w.checkpointInterval())
-}
 
 // beginCall checks the start of a call. It must be ended.
 func (m *member) beginCall(ctx context.Context, p *partition, token int64) *call {
 	c := &call{ctx: ctx, by: m, p: p, token: token, began: m.process.w.now()}
 	c.noCallStartsWithoutTrust()
+	c.barredPartitionsDoNotStart()
 
 	m.process.w.result.Calls++
 	p.calls = append(p.calls, c)
@@ -168,6 +157,16 @@ const stallGrace = 5 * time.Second
 func (c *call) hasStalled() bool {
 	limit := c.by.options.StallLimit
 	return limit > 0 && c.by.process.w.now()-c.began >= limit+c.slack
+}
+
+// abortsAt returns when the call ends its run, if it ignores the stall limit. A ledger has a minute more, for its waits.
+func (c *call) abortsAt() time.Duration {
+	at := c.began + c.by.options.StallLimit + stallGrace
+	if c.by.program.hasLedger() {
+		at += time.Minute - c.p.group.spec.Dependency.Connection.get()
+	}
+
+	return at
 }
 
 var (
@@ -215,9 +214,13 @@ func (c *call) fail() error {
 		w.wait(c.ctx.Done(), f.until-w.now())
 		return nil
 
+	case failSlow:
+		w.wait(c.ctx.Done(), f.slow)
+		return nil
+
 	case failDeaf:
 		w.unsettle(f.until - w.now())
-		if aborts := c.began + c.by.options.StallLimit + stallGrace; c.by.options.StallLimit > 0 && f.until >= aborts {
+		if aborts := c.abortsAt(); c.by.options.StallLimit > 0 && f.until >= aborts {
 			c.p.abortedAt = max(c.p.abortedAt, aborts)
 		}
 
@@ -235,6 +238,11 @@ func (c *call) fail() error {
 
 	default:
 		w.wait(c.ctx.Done(), f.slow)
+		if c.by.program.JoinsErrors {
+			// Joined errors are transient if any is, and permanent only if all are.
+			return errors.Join(tenure.Permanent(errFault), f.err())
+		}
+
 		return f.err()
 	}
 }

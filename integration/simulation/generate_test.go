@@ -37,17 +37,25 @@ func generate(seed uint64) scenario {
 
 	g.chooseOptions()
 
-	switch n := g.random.IntN(20); {
+	switch n := g.random.IntN(30); {
 	case n < 5:
 		g.aroundConsumer()
 	case n < 8:
 		g.aroundKeys()
 	case n < 11:
 		g.aroundPositions()
-	case n < 15:
-		g.aroundJob()
+	case n < 13:
+		g.aroundLoop()
+	case n < 14:
+		g.aroundRestore()
 	case n < 18:
+		g.aroundJob()
+	case n < 21:
 		g.aroundPlain()
+	case n < 25:
+		g.aroundProcessors()
+	case n < 27:
+		g.aroundRestarts()
 	default:
 		g.aroundPlacement()
 	}
@@ -95,6 +103,9 @@ func (g *generator) chooseOptions() {
 		DrainTimeout:       maybe(g, 3, 2*second, 6*second),
 		CheckpointInterval: maybe(g, 3, second, 20*second),
 		StallLimit:         maybe(g, 3, 8*second, 30*second),
+		RebalanceDelay:     maybe(g, 6, 3*second, 30*second),
+		SourceInterval:     maybe(g, 3, 5*second, 5*second, 60*second),
+		ByCount:            g.oneIn(4),
 		Check:              g.oneIn(2),
 		StableNames:        g.oneIn(2),
 		MixedGrace:         g.oneIn(3),
@@ -115,7 +126,7 @@ func (g *generator) someChanges() []string { return some(g, 2, "join", "stop", "
 
 func (g *generator) someEtcdFaults(n int) []string {
 	return some(g, n, "cut", "cut", "cut", "cut all", "leader", "compact", "no space", "revoke", "delete record",
-		"lose leases", "suspend", "suspend", "clock jump", "block log")
+		"lose leases", "suspend", "suspend", "clock jump", "block log", "hang")
 }
 
 func (g *generator) someControls() []string { return some(g, 2, "pause", "pin", "drain", "cordon") }
@@ -128,13 +139,19 @@ func (g *generator) aroundConsumer() {
 	g.moments = append(g.moments, "skip")
 	g.failures = append(g.failures, "unreachable", "undecodable")
 
-	data := []string{"add", "burst", "large", "compact stream", "outage of broker", "outage of broker", "repeat"}
+	data := []string{
+		"add", "unlist", "burst", "large", "slow key", "compact stream", "outage of broker", "throttle", "repeat",
+	}
 	if spec.Program.Bounds {
 		data = append(data, "recreate", "expire", "truncate", "truncate", "drop reader")
 	}
 
 	g.actions = slices.Concat(g.someFailures(), g.someChanges(), some(g, 3, data...),
 		maybe(g, 2, g.someEtcdFaults(3)), maybe(g, 4, g.someControls()), maybe(g, 2, some(g, 2, "reset", "retry", "skip")))
+
+	if spec.Input.Unnamed {
+		g.actions = append(g.actions, "upgrade", "upgrade")
+	}
 
 	if spec.Program.hasLedger() {
 		g.failures = append(g.failures, "no ledger")
@@ -149,6 +166,7 @@ func (g *generator) aroundKeys() {
 	spec := &g.s.Groups[0]
 	spec.Partitions = pick(g, 1, 1, 2)
 	spec.Program.Concurrency = pick(g, 0, 2, 4, 4, 8)
+	spec.Program.CheckpointCount = maybe(g, 2, 1, 5, 10)
 	spec.Input.Silent = 0
 
 	g.isCalm = false
@@ -156,7 +174,12 @@ func (g *generator) aroundKeys() {
 	g.variety = 3
 	g.failures = []string{"", "transient", "after", "permanent", "hang", "undecodable"}
 	g.actions = slices.Concat([]string{"poison", "poison", "poison"}, some(g, 3, g.actions...),
-		some(g, 2, "deploy", "stop", "outage", "outage of broker", "burst"))
+		some(g, 2, "deploy", "stop", "outage", "outage of broker", "burst"), some(g, 3, "slow key", "large", "skip"))
+
+	// Failures hide what slow keys do to the others, so some scenarios have none.
+	if g.oneIn(4) {
+		g.actions = slices.Concat([]string{"slow key"}, some(g, 3, "large", "large", "burst", "stop"))
+	}
 }
 
 // aroundPositions is about a stream and a ledger that change under a consumer, while that is busy or failing.
@@ -166,7 +189,7 @@ func (g *generator) aroundPositions() {
 	spec := &g.s.Groups[0]
 	spec.Partitions = pick(g, 1, 1, 2)
 	spec.Program.Handler = pick(g, "ledger", "ledger", spec.Program.Handler)
-	spec.Program.Bounds = !g.oneIn(4)
+	spec.Program.Bounds = !g.oneIn(4) || spec.Program.Hub
 	spec.Input.Every = pick(g, second, 3*second)
 	spec.Input.Silent = 0
 
@@ -194,6 +217,67 @@ func (g *generator) aroundPositions() {
 	}
 }
 
+// aroundLoop is about programs that acknowledge their events themselves, some of them only once a minute.
+func (g *generator) aroundLoop() {
+	g.aroundConsumer()
+
+	spec := &g.s.Groups[0]
+	spec.Partitions = pick(g, 1, 2)
+	spec.Program.Handler = pick(g, "window", "flush", "flush")
+	g.failures = append(g.failures, "undecodable", "undecodable")
+	g.actions = slices.Concat(g.someFailures(), some(g, 2, g.actions...), some(g, 3, "poison", "stop", "deploy", "skip"))
+
+	// A stall limit must be well above the time between flushes.
+	if spec.Program.Handler == "flush" && g.oneIn(2) {
+		spec.Program.BatchWait = 65 * second
+		spec.Program.BatchSize = pick(g, 8, 100)
+		g.s.Options.StallLimit = 0
+	}
+}
+
+// aroundRestarts is about members with a grace that come and go, while their calls are slow or an operator intervenes.
+func (g *generator) aroundRestarts() {
+	spec := g.consumer()
+	spec.Input.Every = 3 * second
+	g.s.Groups = []groupSpec{spec}
+
+	g.s.Options.Grace = pick(g, 5*second, 20*second, 40*second)
+	g.failures = []string{"", "hang", "hang", "deaf"}
+	g.lengths = []duration{4 * second, 25 * second, 50 * second, 50 * second, 150 * second}
+	g.actions = slices.Concat(g.someFailures(), []string{"stop", "crash"}, some(g, 3, "hang", "pause", "deploy", "cut"))
+}
+
+// aroundRestore is about a fleet that has changed since the backup of its etcd.
+func (g *generator) aroundRestore() {
+	g.s.Groups = []groupSpec{g.consumer()}
+	g.actions = slices.Concat([]string{"restore etcd"}, g.someFailures(), g.someChanges(),
+		some(g, 2, "deploy", "cut", "suspend", "add", "unlist"))
+}
+
+// aroundProcessors is about the four calls: alone, with rivals, or with members.
+func (g *generator) aroundProcessors() {
+	g.s.Machines = pick(g, 1, 2, 3, 3)
+	g.s.Groups = []groupSpec{{
+		Kind:       kindProcessors,
+		Partitions: 1 + g.random.IntN(5),
+		Mixed:      g.s.Machines > 1 && g.oneIn(2),
+		Program: program{
+			Bounds:      g.oneIn(2),
+			OnlyOffsets: g.oneIn(3),
+			Concurrency: maybe(g, 2, 2, 3),
+			Deadline:    maybe(g, 2, second, 5*second),
+		},
+		Input: input{Every: pick(g, second, 3*second, 7*second)},
+	}}
+
+	g.isCalm = false
+	g.moments = []string{"ownership/", "ownership/", "checkpoint/"}
+	g.lengths = []duration{second / 2, 4 * second, 12 * second, 25 * second, 80 * second}
+	g.actions = slices.Concat([]string{"cut", "cut"}, g.someChanges(),
+		some(g, 3, "cut all", "leader", "compact", "no space", "hang", "add", "clock jump", "restore etcd"),
+		some(g, 1, "rewind"))
+}
+
 func (g *generator) consumer() groupSpec {
 	spec := groupSpec{
 		Partitions: 1 + g.random.IntN(5),
@@ -201,6 +285,11 @@ func (g *generator) consumer() groupSpec {
 		Program: program{
 			Handler:             pick(g, "", "batch", "ledger", pick(g, "window", "flush")),
 			Snapshots:           g.oneIn(2),
+			Checkpoints:         g.oneIn(4),
+			Nacks:               g.oneIn(2),
+			JoinsErrors:         g.oneIn(3),
+			DefaultLag:          g.oneIn(4),
+			Latest:              g.oneIn(5),
 			Bounds:              !g.oneIn(3),
 			Blocks:              g.oneIn(2),
 			Dense:               g.oneIn(6),
@@ -211,7 +300,7 @@ func (g *generator) consumer() groupSpec {
 			MaxConsecutiveSkips: maybe(g, 3, 2, 1000),
 			CheckpointCount:     maybe(g, 4, 1, 10),
 			ReadAhead:           maybe(g, 3, 8),
-			BufferBytes:         maybe(g, 5, 1000, 30_000, 500_000),
+			BufferBytes:         maybe(g, 3, 1000, 30_000, 500_000, 4_000_000, 4_000_000),
 			RetryDelay:          maybe(g, 3, 100*milli, 5*second),
 		},
 		Input: input{
@@ -221,14 +310,27 @@ func (g *generator) consumer() groupSpec {
 			Keys:           pick(g, 0, 2, 5, 30),
 			PageSize:       maybe(g, 2, 1, 4),
 			Gaps:           g.oneIn(4),
+			Unnamed:        g.oneIn(10),
 			EndsWithFaults: g.oneIn(4),
 		},
 		Dependency: dependency{
 			PerRequest: pick(g, 0, 30*milli, 400*milli),
 			PerEvent:   maybe(g, 4, 100*milli),
+			Takeover:   maybe(g, 2, 5*second),
+			Connection: maybe(g, 3, 300*milli),
 			MaxEvents:  maybe(g, 8, 2, 5),
 			RateLimit:  maybe(g, 8, 10),
 		},
+	}
+
+	if spec.Program.Bounds && !spec.Input.Gaps && !spec.Input.Unnamed && g.oneIn(3) {
+		spec.Program.Hub = true
+		spec.Program.Dense = true
+	}
+
+	// A Nack cancels the requests in flight. A program whose window exceeds the rate limit would never finish one.
+	if spec.Dependency.RateLimit > 0 {
+		spec.Program.Nacks = false
 	}
 
 	if spec.Dependency.MaxEvents > 0 {
@@ -268,7 +370,7 @@ func (g *generator) job() groupSpec {
 			RetryDelay:  maybe(g, 3, 100*milli, 5*second),
 		},
 		Input:      input{Backlog: pick(g, 2, 10, 30)},
-		Dependency: dependency{PerRequest: pick(g, second/2, 2*second, 5*second)},
+		Dependency: dependency{PerRequest: pick(g, second/2, 2*second, 5*second), Connection: maybe(g, 3, second)},
 	}
 }
 
@@ -323,7 +425,8 @@ func (g *generator) aroundPlacement() {
 	g.s.Options.Check = !g.oneIn(4)
 	g.hasZones = true
 	g.actions = slices.Concat([]string{pick(g, "break", "break", "outage", "join")}, some(g, 1, "break", "outage"),
-		g.someChanges(), maybe(g, 3, g.someEtcdFaults(2)), maybe(g, 3, g.someControls()))
+		g.someChanges(), maybe(g, 3, g.someEtcdFaults(2)), maybe(g, 3, g.someControls()),
+		some(g, 2, "unlist", "unlist", "add", "hang"))
 }
 
 func (g *generator) chooseSteps() {
@@ -341,6 +444,9 @@ func (g *generator) chooseSteps() {
 	for range count {
 		g.s.Steps = append(g.s.Steps, g.vary(g.step()))
 	}
+
+	// Deadlines are checked only in quiet periods. Besides that at the end, there is one while faults may still be active.
+	g.s.Steps[count-1-g.random.IntN((count+1)/2)].After += g.lengths[len(g.lengths)-2]
 }
 
 func (g *generator) step() step {
@@ -394,6 +500,16 @@ func (g *generator) vary(s step) step {
 			s.For = max(s.For, 50*second)
 		}
 
+	case "slow key":
+		s.Slow = pick(g, 5*second, 10*second, 40*second)
+
+	case "throttle":
+		s.For = pick(g, s.For, forever)
+
+	case "unlist":
+		s.How = maybe(g, 2, "all")
+		s.For = pick(g, s.For, forever)
+
 	case "join":
 		s.Machine = max(s.Machine, min(g.s.Machines+s.N%2, maxMachines-1))
 
@@ -424,7 +540,7 @@ func (g *generator) vary(s step) step {
 		}
 
 	case "truncate":
-		s.How = maybe(g, 2, "after outage")
+		s.How = pick(g, "", "after outage", "with owner")
 
 	case "reset":
 		s.How = maybe(g, 2, "reapply", "reapply", "offset")

@@ -29,12 +29,17 @@ type group struct {
 
 	members    []*member // including former ones
 	partitions []*partition
+	omissions  []*omission
 
 	// A copy of etcd, without the prefix, and its decoded parts by owner ID.
 	records  map[string]string
 	stated   map[string]groups.MemberRecord
 	assigned map[string][]string
 
+	revived      map[string]bool // see hasRevived
+	stopWatching context.CancelFunc
+
+	revision   int64 // of the change that is being checked
 	writtenAt  time.Duration
 	written    string // the latest key
 	reassigned int    // times since the planner's input has changed
@@ -52,6 +57,9 @@ type workload interface {
 
 	// recordChanged is called with each change of a record that is named after a partition. An absent value is "".
 	recordChanged(p *partition, key, before, after string)
+
+	// load reads the partition's records into the model without checking them, after a restore of etcd.
+	load(p *partition)
 
 	// isResult reports whether Run has returned because the work has ended.
 	isResult(m *member, err error) bool
@@ -81,6 +89,9 @@ type partition struct {
 	claimedAt        time.Duration
 	failedAt         time.Duration // the first failure since then, or 0
 
+	assignedAt    time.Duration // when an assignment has last gained it
+	pauseRevision int64
+
 	abortedAt time.Duration // when a call that ignores its deadline has last ended its run, or will; or 0
 	handover  *handover     // the latest one, or nil
 
@@ -92,13 +103,16 @@ type partition struct {
 	// One of these is set, or none.
 	log  *eventLog
 	part *part
+	feed *feed
 }
 
 func (p *partition) String() string { return p.group.id.Stream + "/" + p.id }
 
+func groupID(index int) tenure.Group { return tenure.NewGroup(fmt.Sprint("s", index), "g") }
+
 func (w *world) newGroup(index int, spec groupSpec) *group {
 	g := &group{
-		w: w, index: index, spec: spec, id: tenure.NewGroup(fmt.Sprint("s", index), "g"),
+		w: w, index: index, spec: spec, id: groupID(index),
 		records: make(map[string]string), stated: make(map[string]groups.MemberRecord),
 		assigned: make(map[string][]string),
 	}
@@ -111,24 +125,79 @@ func (w *world) newGroup(index int, spec groupSpec) *group {
 		g.work = &jobs{g: g}
 	case kindPlain, kindCallers:
 		g.work = newRecorded(g)
+	case kindProcessors:
+		g.work = &processors{g: g}
 	}
 
 	for range spec.Partitions {
 		g.addPartition()
 	}
 
+	if spec.Unlisted && spec.Partitions > 1 {
+		g.omissions = append(g.omissions, &omission{to: 1})
+	}
+
+	g.watch(1)
+	return g
+}
+
+// hasOnlyMembers reports whether the rules for members apply.
+func (g *group) hasOnlyMembers() bool {
+	return g.spec.Kind != kindCallers && g.spec.Kind != kindProcessors
+}
+
+// watch follows the group's records from a revision on.
+func (g *group) watch(from int64) {
+	w := g.w
 	ctx, cancel := context.WithCancel(context.Background())
+	g.stopWatching = cancel
+
 	w.background.Go(func() {
 		<-w.over
 		cancel()
 	})
 	w.background.Go(func() {
-		for response := range w.client.Watch(ctx, g.prefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
-			g.follow(response.Events)
+		for response := range w.client.Watch(ctx, g.prefix, clientv3.WithPrefix(), clientv3.WithRev(from)) {
+			if ctx.Err() == nil {
+				g.follow(response.Events)
+			}
 		}
 	})
+}
 
-	return g
+// load replaces the copy of etcd with the records of a backup.
+func (g *group) load(kvs []*mvccpb.KeyValue) {
+	before := maps.Clone(g.records)
+	g.revived = make(map[string]bool)
+
+	clear(g.records)
+	clear(g.stated)
+	clear(g.assigned)
+
+	for _, p := range g.partitions {
+		p.owner = nil
+		p.token = 0
+	}
+
+	// They are sorted, so members come before ownerships.
+	for _, kv := range kvs {
+		key, value := strings.TrimPrefix(string(kv.Key), g.prefix), string(kv.Value)
+		g.records[key] = value
+		g.revived[key] = before[key] != value
+
+		switch kind, name, _ := strings.Cut(key, "/"); kind {
+		case "member":
+			g.stated[name] = decode[groups.MemberRecord](value)
+		case "assignment":
+			g.assigned[name] = decode[groups.Assignment](value).Partitions
+		case "ownership":
+			g.partition(name).setOwner(kv)
+		}
+	}
+
+	for _, p := range g.partitions {
+		g.work.load(p)
+	}
 }
 
 func (g *group) addPartition() {
@@ -151,16 +220,42 @@ func (g *group) partition(id string) *partition {
 func (m *member) list(context.Context) (ids []string, _ error) {
 	defer m.process.w.lock()()
 
+	if m.joinedAt == 0 {
+		m.groupsList = m.group.records["control/partitions"]
+	}
+
 	for _, p := range filter(m.group.partitions, m.lists) {
 		ids = append(ids, p.id)
+		m.everListed[p.id] = true
 	}
 
 	return ids, nil
 }
 
-func (m *member) lists(p *partition) bool {
-	isOmitted := m.group.spec.Unlisted && m.process.machine == 0 && p.index == 0
-	return !isOmitted || len(m.group.partitions) == 1
+// omission is a range of partitions that the source of one machine, or of all, does not list.
+type omission struct {
+	machine  int
+	from, to int // indexes, except to
+}
+
+const allMachines = -1
+
+func (p *partition) isListedOn(machine int) bool {
+	return !slices.ContainsFunc(p.group.omissions, func(o *omission) bool {
+		return (o.machine == machine || o.machine == allMachines) && o.from <= p.index && p.index < o.to
+	})
+}
+
+func (m *member) lists(p *partition) bool { return p.isListedOn(m.process.machine) }
+func (p *partition) isListed() bool       { return p.isListedOn(allMachines) }
+
+// listsAll reports whether the member lists all partitions that any source does.
+func (m *member) listsAll() bool {
+	return count(m.group.partitions, m.lists) == count(m.group.partitions, (*partition).isListed)
+}
+
+func (g *group) hasEqualLists() bool {
+	return count(g.liveMembers(), (*member).listsAll) == len(g.liveMembers())
 }
 
 // follow copies changes in etcd, and checks them. All records of a transaction are copied first.
@@ -175,6 +270,7 @@ func (g *group) follow(events []*clientv3.Event) {
 		w.addToHistory(g.prefix + key)
 
 		before[i] = g.records[key]
+		delete(g.revived, key)
 		g.records[key] = value
 
 		// All readers ignore the copy of a failure that has no lease. The planner may never learn of it.
@@ -196,24 +292,11 @@ func (g *group) follow(events []*clientv3.Event) {
 
 func (g *group) recordChanged(kv *mvccpb.KeyValue, before string) {
 	key, after := strings.TrimPrefix(string(kv.Key), g.prefix), string(kv.Value)
-	kind, name, _ := strings.Cut(key, "/")
+	g.revision = kv.ModRevision
 	g.checkErrorsStayPrivate(key, after)
 
-	switch kind {
-	case "member":
-		g.memberChanged(name, after)
-	case "assignment":
-		g.assignmentChanged(name, decode[groups.Assignment](after).Partitions)
-	case "ownership":
-		g.partition(name).ownerChanged(kv)
-	case "control":
-		if !strings.HasPrefix(name, "attempts/") {
-			g.w.unsettle(0)
-		}
-	}
-
-	if slices.Contains([]string{"member", "control", "grace", "planner"}, kind) {
-		g.reassigned = 0
+	if g.hasOnlyMembers() {
+		g.placementChanged(key, kv)
 	}
 
 	for _, prefix := range []string{
@@ -229,6 +312,32 @@ func (g *group) recordChanged(kv *mvccpb.KeyValue, before string) {
 	}
 }
 
+func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
+	kind, name, _ := strings.Cut(key, "/")
+
+	switch after := string(kv.Value); {
+	case kind == "member":
+		g.memberChanged(name, after)
+	case kind == "assignment":
+		g.assignmentChanged(name, decode[groups.Assignment](after).Partitions)
+	case kind == "ownership":
+		g.partition(name).ownerChanged(kv)
+	case kind == "grace" && after == "":
+		g.named(name).gracesLast()
+	case kind == "control" && !strings.HasPrefix(name, "attempts/"):
+		g.w.unsettle(0)
+		g.w.stir(0)
+	}
+
+	if id, isPause := strings.CutPrefix(key, "control/pause/"); isPause {
+		g.partition(id).pauseRevision = kv.CreateRevision
+	}
+
+	if slices.Contains([]string{"member", "control", "grace", "planner"}, kind) {
+		g.reassigned = 0
+	}
+}
+
 // decode returns the zero value for an absent record.
 func decode[R any](value string) R {
 	decoded, _ := record.Decode[R]([]byte(value))
@@ -239,6 +348,10 @@ func (g *group) memberChanged(name, value string) {
 	w := g.w
 	before := g.stated[name]
 	after := decode[groups.MemberRecord](value)
+
+	if value == "" {
+		g.named(name).leftAt = w.now()
+	}
 
 	g.stated[name] = after
 	if value == "" {
@@ -271,25 +384,39 @@ func (g *group) assignmentChanged(name string, partitions []string) {
 	g.reassigned++
 	g.plansDoNotFlap()
 
+	for _, id := range partitions {
+		if !slices.Contains(before, id) {
+			g.partition(id).assignedAt = g.w.now()
+			g.named(name).unlistedPartitionsAreNotAssigned(id)
+		}
+	}
+
 	for _, id := range before {
-		if !slices.Contains(partitions, id) {
+		stays := slices.Contains(partitions, id)
+		g.partition(id).runningPartsStay(name, stays)
+
+		if !stays {
 			g.partition(id).movesHaveCause(name)
-			g.partition(id).runningPartsStay(name)
 		}
 	}
 }
 
-func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
+func (p *partition) setOwner(kv *mvccpb.KeyValue) {
 	ownership, _, _ := record.DecodeOwnership(kv.Value)
-
-	w, next := p.group.w, p.nextOwner()
 	p.owner = p.group.named(ownership.OwnerID)
 	p.token = kv.ModRevision
+}
+
+func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
+	w, next := p.group.w, p.nextOwner()
+	p.setOwner(kv)
 	p.claimedAt = w.now()
 	p.failedAt = 0
 
 	if l := p.log; l != nil {
 		l.wasBlocked = l.checkpoint.State.Blocked
+		l.wasNew = l.checkpoint.Position.IsZero()
+		l.evidence = outcome{}
 	}
 
 	switch {
@@ -300,7 +427,6 @@ func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
 
 		p.lastOwner = p.owner
 		p.callsEndBeforeTakeover()
-		p.unlistedPartitionsAreNotClaimed()
 
 	case next != nil:
 		h := &handover{to: next, releasedAt: w.now(), took: tick, wasAwaited: p.isAwaited()}
@@ -319,7 +445,7 @@ type handover struct {
 // nextOwner returns the member that waits for the owner to release the partition, or nil.
 func (p *partition) nextOwner() *member {
 	for _, m := range p.group.members {
-		if m != p.owner && m.isPresent() && slices.Contains(p.group.assigned[m.process.name], p.id) {
+		if m != p.owner && m.isPresent() && m.isAssigned(p) {
 			return m
 		}
 	}
@@ -341,6 +467,18 @@ func (g *group) named(name string) (found *member) {
 
 func (m *member) hasRecord() bool {
 	return m.group.stated[m.process.name].ProgramVersion == m.process.id
+}
+
+// hasLeft reports whether the member's lease has ended, and no later process has its name.
+func (m *member) hasLeft() bool {
+	isGone := m.hasReturned || m.process.isDead() || m.isHung
+	return m.joinedAt > 0 && isGone && !m.hasRecord() && m.group.named(m.process.name) == m
+}
+
+// isReserving reports whether the member is absent or leaving, and has a grace.
+func (m *member) isReserving() bool {
+	name := m.process.name
+	return m.group.records["grace/"+name] != "" && !m.group.named(name).isPresent()
 }
 
 func (g *group) planner() *member {
@@ -366,6 +504,19 @@ func (g *group) hasControl(kind groups.ControlKind, name string) bool {
 func (p *partition) isPaused() bool   { return p.group.hasControl(groups.Pause, p.id) }
 func (p *partition) isFinished() bool { return p.group.hasControl(groups.Finished, p.id) }
 
+func (p *partition) isWanted() bool   { return p.isListed() && !p.isPaused() && !p.isFinished() }
+func (p *partition) isReported() bool { return p.group.records["report/failure/"+p.id] != "" }
+
+func (p *partition) remaining() int {
+	n, _ := p.group.work.remaining(p)
+	return n
+}
+
+func (p *partition) isStuck() bool {
+	_, isStuck := p.group.work.remaining(p)
+	return isStuck
+}
+
 // condition returns what the partition's owner reports about its failures.
 func (p *partition) condition() groups.Failure {
 	return decode[groups.Failure](p.group.records["report/failure/"+p.id])
@@ -376,9 +527,11 @@ func (p *partition) isOwnedBy(m *member) bool { return m != nil && p.owner == m 
 
 // isUndisturbed reports whether the partition has an owner that can work on it.
 func (p *partition) isUndisturbed() bool {
-	w := p.group.w
-	return p.isOwnedBy(p.owner) && !p.isPaused() && !p.owner.isBroken() && w.reachesEtcd(w.now()) &&
-		slices.Contains(p.group.assigned[p.owner.process.name], p.id)
+	return p.isOwnedBy(p.owner) && !p.isPaused() && !p.owner.isBroken() && p.owner.isAssigned(p)
+}
+
+func (m *member) isAssigned(p *partition) bool {
+	return slices.Contains(m.group.assigned[m.process.name], p.id)
 }
 
 // share returns the number of partitions that are assigned to the member.
@@ -425,22 +578,21 @@ func (m *member) couldTake(p *partition) bool {
 // hasTaker reports whether the planner has a member to give the partition to, and no reason not to.
 func (p *partition) hasTaker() bool {
 	g := p.group
-	isReserved := slices.ContainsFunc(g.keys("grace/"), func(key string) bool {
-		m := g.named(strings.TrimPrefix(key, "grace/"))
-		return !m.isPresent()
-	})
-
-	return !isReserved && !p.isPaused() && !p.isFinished() && !g.hasControl(groups.Pin, p.id) &&
+	return p.isWanted() && !g.hasControl(groups.Pin, p.id) &&
 		slices.ContainsFunc(g.members, func(m *member) bool { return m.couldTake(p) })
 }
 
 // balancesByCount reports whether the number of partitions decides what is fair.
 func (g *group) balancesByCount() bool {
-	return g.spec.Kind == kindPlain || (g.spec.Kind == kindConsumer && !g.spec.Program.Dense)
+	return g.spec.Kind == kindPlain || (g.spec.Kind == kindConsumer && (!g.spec.Program.Dense || g.w.options.ByCount))
 }
 
-// isUnconstrained reports whether any partition can go to any member.
-func (g *group) isUnconstrained() bool { return !g.spec.Unlisted && len(g.keys("control/pin/")) == 0 }
+func (g *group) hasPins() bool { return len(g.keys("control/pin/")) > 0 }
+
+// isFreeToBalance reports whether the group has had the time to balance its partitions by count, and nothing binds one.
+func (g *group) isFreeToBalance() bool {
+	return g.w.now() > g.w.unsettledUntil && g.balancesByCount() && !g.hasPins()
+}
 
 // String describes the members' partitions, and the records of controls and failures.
 func (g *group) String() string {

@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -53,6 +54,8 @@ func (j *jobs) addPartition(p *partition) {
 	p.part = &part{p: p, openedAt: j.g.w.now()}
 }
 
+func (*jobs) load(*partition) {}
+
 func (j *jobs) poison(p *partition, f *fault, _ int) {
 	// A part whose errors are always transient never ends. One that kills its process does, by using up its attempts.
 	if f.how.isTransient() && f.isLasting() {
@@ -93,7 +96,9 @@ func (j *jobs) newRunner(m *member) (runner, error) {
 	case "interruptible":
 		handler = job.Interruptible(m.stepUntilDrain)
 	case "ledger":
-		handler = job.WithLedger(func(_ context.Context, of job.Part) (job.Ledger, error) { return partLedger{m, of}, nil })
+		handler = job.WithLedger(func(_ context.Context, of job.Part) (driver.PartLedger, error) {
+			return &partLedger{m: m, of: of}, nil
+		})
 	default:
 		handler = job.Whole(func(ctx context.Context, of job.Part) error {
 			_, err := m.step(ctx, of, 0)
@@ -101,9 +106,11 @@ func (j *jobs) newRunner(m *member) (runner, error) {
 		})
 	}
 
-	return job.New(m.process.client, j.g.id, m.list, handler, &job.Options{
-		Options: m.options, MaxAttempts: m.program.MaxAttempts, RetryDelay: m.program.RetryDelay.get(),
-	})
+	return job.New(m.process.client, j.g.id, m.list, handler, m.jobOptions())
+}
+
+func (m *member) jobOptions() *job.Options {
+	return &job.Options{Options: m.options, MaxAttempts: m.program.MaxAttempts, RetryDelay: m.program.RetryDelay.get()}
 }
 
 // stepUntilDrain is the function of job.Interruptible.
@@ -126,31 +133,39 @@ func (m *member) stepUntilDrain(ctx context.Context, of job.Part, c *job.Call) (
 	return false, nil
 }
 
-// partLedger is a job.Ledger whose record is the model's list of steps.
+// partLedger is a driver.PartLedger whose record is the model's list of steps.
 type partLedger struct {
+	attachment
+
 	m  *member
 	of job.Part
 }
 
-func (l partLedger) Step(ctx context.Context) (done bool, progress string, err error) {
-	l.m.process.w.mu.Lock()
-	p := l.m.group.partition(l.of.ID).part
-	done, next := p.isDone(), len(p.steps)
-	l.m.process.w.mu.Unlock()
+func (l *partLedger) Step(ctx context.Context) (done bool, progress string, err error) {
+	g := l.m.group
 
-	if !done {
-		done, err = l.m.step(ctx, l.of, next)
+	unlock := g.w.lock()
+	err = l.await(ctx, g.w, g.spec.Dependency.Connection.get())
+	p := g.partition(l.of.ID).part
+	done, next := p.isDone(), len(p.steps)
+	unlock()
+
+	if done || err != nil {
+		return done, "", err
 	}
+
+	err = l.transact(ctx, func(ctx context.Context) (err error) {
+		done, err = l.m.step(ctx, l.of, next)
+		return err
+	})
 
 	return done, "", err
 }
 
-func (l partLedger) Done(context.Context) (bool, error) {
+func (l *partLedger) Done(context.Context) (bool, error) {
 	defer l.m.process.w.lock()()
 	return l.m.group.partition(l.of.ID).part.isDone(), nil
 }
-
-func (l partLedger) Close() error { return nil }
 
 var errRestored = errors.New("the record was restored during the step")
 
@@ -294,7 +309,7 @@ func (j *jobs) isResult(m *member, err error) bool {
 func (j *jobs) checkPeriodically() {
 	g := j.g
 	isAbandoned := count(g.liveMembers(), func(m *member) bool { return !m.isBroken() }) == 0
-	if g.w.persists(j, aftermath, g.w.phase == phaseHealed && isAbandoned && j.hasWork()) {
+	if g.w.phase == phaseHealed && isAbandoned && !g.w.within(aftermath, j, !j.hasWork()) {
 		g.w.addMachine()
 		g.w.workAroundLastingFaults()
 	}

@@ -1,17 +1,29 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/integration/testkit/ledgertest"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/driver/stall"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // This file has a consumer's database, what can happen to it, and a ledger that behaves as package exactlyonce does.
+// TestLedger_Conforms checks that.
+
+// server is a partition's part of Postgres.
+type server struct {
+	database database
+	epoch    int // It rises with each takeover, and whenever the record changes under its owner.
+}
 
 // database has the effects of a partition's events, together with their record. A backup is a copy of it.
 type database struct {
@@ -49,7 +61,7 @@ func (d *database) applied(generation string) (all []seqset.Range) {
 	return all
 }
 
-// open returns the generation of the record that [consumer.Ledger].Resume chooses.
+// open returns the generation of the record that [driver.EventLedger].Resume chooses.
 func (d *database) open(generation string, adopt bool) string {
 	switch {
 	case generation == "" && len(d.records) > 0:
@@ -104,7 +116,8 @@ func (l *eventLog) replaceDatabase(with database) {
 	l.database = with
 	l.database.commits = slices.Clip(with.commits)
 	l.database.forgotten = slices.Clip(with.forgotten)
-	l.databaseChanges++
+	l.epoch++
+	l.restores++
 	l.restoredAt = l.p.group.w.now()
 
 	// The events that it lacks may have expired.
@@ -121,7 +134,7 @@ func (l *eventLog) replaceDatabase(with database) {
 			e.history = history{wasLost: true}
 
 			// A reset has passed an event that no checkpoint knew to be applied.
-			if l.checkpoint.State.Reset && l.covers(e) && !l.summarizes(l.checkpoint, e) {
+			if l.world().excuses(limitPassed, l.checkpoint.State.Reset && l.covers(e) && !l.summarizes(l.checkpoint, e)) {
 				e.fate = fateUnsure
 			}
 		}
@@ -143,27 +156,60 @@ func (l *eventLog) restoreWithStream(s step) {
 func (l *eventLog) useEmptyDatabase(s step) {
 	// The documentation says not to reset in between, which each of these can call for.
 	w := l.p.group.w
-	mayReset := w.scenario.has("reset", "truncate", "recreate", "restore both") || !l.p.group.spec.Program.Bounds
+	mayReset := w.scenario.has("reset", "truncate", "recreate", "restore both") || !l.p.group.spec.hasGeneration()
 	if !l.program().hasLedger() || l.database.id != mainDatabase || mayReset || w.now()-l.restoredAt < time.Minute {
 		return
 	}
 
 	backup := l.database
 	l.database = database{id: emptyDatabase}
-	l.databaseChanges++
+	l.epoch++
+	l.restores++
 
 	w.sleep(s.For.get())
 	l.replaceDatabase(backup)
 }
 
-// connection is a consumer.Ledger.
+// attachment is what both kinds of ledger do for their owner.
+type attachment struct{ owner driver.LedgerOwner }
+
+func (a *attachment) Attach(owner driver.LedgerOwner) { a.owner = owner }
+func (*attachment) Close() error                      { return nil }
+
+// await is the wait for a connection or a takeover. Like the real one, it ends with a look at the trust clock.
+func (a *attachment) await(ctx context.Context, w *world, d time.Duration) (err error) {
+	if d > 0 {
+		w.unlocked(func() {
+			select {
+			case <-time.After(d):
+			case <-ctx.Done():
+			case <-a.owner.Draining:
+				err = driver.ErrStopped
+			}
+		})
+	}
+
+	return cmp.Or(err, ctx.Err())
+}
+
+// transact calls f with the stall limit as its deadline.
+func (a *attachment) transact(ctx context.Context, f func(ctx context.Context) error) error {
+	return stall.Call(ctx, a.owner.StallLimit, func() {}, f)
+}
+
+// connection is a [driver.EventLedger]. It knows nothing of fencing tokens: if another ledger has replaced it, it takes
+// the record back.
 type connection struct {
-	m     *member
-	log   *eventLog
-	token int64
+	attachment
+
+	process *process
+	log     *eventLog
+	waits   dependency
+	handle  func(ctx context.Context, all, fresh []delivered, commit commitFunc) error
 
 	adopts  bool
-	changes int // of the database, up to the latest check
+	epoch   int
+	changed error
 
 	// Record must not block, so it does not use the world's mutex. Writers hold both.
 	mu             sync.Mutex
@@ -171,35 +217,58 @@ type connection struct {
 	known          []seqset.Range
 }
 
-func (m *member) openLedger(ctx context.Context, p *consumer.Partition) (consumer.Ledger[*event], error) {
+func (m *member) openLedger(ctx context.Context, p *consumer.Partition) (driver.EventLedger[delivered], error) {
 	w := m.process.w
 	defer w.lock()()
+
+	l := m.group.partition(p.ID).log
+	l.ledgerOpenedAt = w.now()
+	if m.program.Bounds {
+		l.startAfter(m, p.FencingToken, l.runOf(p.FencingToken).latest)
+	}
 
 	w.wait(ctx.Done(), time.Millisecond)
 	m.process.awaitResume()
 
-	l := m.group.partition(p.ID).log
 	if w.faultOn(m.process.machine, func(how failure) bool { return how == failNoLedger }) != nil {
-		l.mayRestartAt = w.now()
 		return nil, errFault
 	}
 
 	// Each ledger begins a delivery, which knows only what the checkpoint has.
 	delete(l.runs, p.FencingToken)
 
-	return &connection{m: m, log: l, token: p.FencingToken}, nil
-}
+	c := &connection{process: m.process, log: l, waits: m.group.spec.Dependency}
+	c.handle = func(ctx context.Context, all, fresh []delivered, commit commitFunc) error {
+		l.runsHaveOneGeneration(l.runOf(p.FencingToken), tenure.Earliest().WithGeneration(c.generation))
 
-func (c *connection) Forget(_ context.Context, request string, after int64) error {
-	defer c.m.process.w.lock()()
+		return l.handle(ctx, m, all, fresh, func() ([]delivered, error) {
+			applied, err := commit()
+			for _, e := range applied {
+				e.Value.effectsHappenOnce()
+			}
 
-	l := c.log
-	if l.p.isFenced(c.m, c.token) {
-		return errFault
+			return applied, err
+		})
 	}
 
-	if slices.Contains(l.database.forgotten, request) {
-		return nil
+	return c, nil
+}
+
+// connect waits for the database, which a dead process never reaches.
+func (c *connection) connect(ctx context.Context, d duration) error {
+	if err := c.await(ctx, c.process.w, d.get()); err != nil || !c.process.isDead() {
+		return err
+	}
+
+	return errFault
+}
+
+func (c *connection) Forget(ctx context.Context, request string, after int64) error {
+	defer c.process.w.lock()()
+
+	l := c.log
+	if err := c.connect(ctx, 0); err != nil || slices.Contains(l.database.forgotten, request) {
+		return err
 	}
 
 	var kept []commit
@@ -218,95 +287,147 @@ func (c *connection) Forget(_ context.Context, request string, after int64) erro
 
 	l.database.commits = kept
 	l.database.forgotten = append(l.database.forgotten, request)
+	l.epoch++
 
 	// The documentation asks for a new backup now, because older ones still have the numbers.
 	l.backups = nil
 	return nil
 }
 
-func (c *connection) Resume(_ context.Context, generation string, adopt bool) error {
-	defer c.m.process.w.lock()()
+func (c *connection) Resume(ctx context.Context, generation string, adopt bool) error {
+	defer c.process.w.lock()()
 
-	if c.log.p.isFenced(c.m, c.token) {
-		return errFault
-	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	d := &c.log.database
-	c.adopts = adopt
-	c.changes = c.log.databaseChanges
-	c.id = d.id
-	c.generation = d.open(generation, adopt)
-	c.known = d.applied(c.generation)
-
-	return nil
-}
-
-func (c *connection) Record() consumer.Record {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	r := consumer.Record{ID: c.id, Generation: c.generation}
-	for _, one := range c.known {
-		r.Applied = append(r.Applied, consumer.Range(one))
-	}
-
-	return r
-}
-
-func (c *connection) Verify(context.Context) error {
-	defer c.m.process.w.lock()()
-	return c.verify()
-}
-
-func (c *connection) verify() error {
-	if c.changes == c.log.databaseChanges {
-		return nil
-	}
-
-	d := &c.log.database
-	if d.open(c.generation, c.adopts) != c.generation || c.id != d.id || !slices.Equal(c.known, d.applied(c.generation)) {
-		return consumer.ErrLedgerChanged
-	}
-
-	c.changes = c.log.databaseChanges
-	return nil
-}
-
-func (c *connection) Apply(ctx context.Context, events []delivered) error {
-	defer c.m.process.w.lock()()
-
-	if err := c.verify(); err != nil {
+	if err := c.connect(ctx, c.waits.Takeover); err != nil {
 		return err
 	}
 
-	c.log.runsHaveOneGeneration(c.log.runOf(c.token), c.m, tenure.Earliest().WithGeneration(c.generation))
+	c.adopts = adopt
+	c.beginEpoch(c.log.database.open(generation, adopt))
 
-	fresh := filter(events, func(e delivered) bool { return !seqset.Has(c.known, e.Value.number) })
-
-	return c.log.handle(ctx, c.m, events, fresh, func() error {
-		if err := c.verify(); err != nil {
-			return err
-		}
-
-		c.commit(fresh)
-		return nil
-	})
+	return nil
 }
 
-func (c *connection) commit(events []delivered) {
+func (c *connection) beginEpoch(generation string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	for _, e := range events {
-		e.Value.effectsHappenOnce()
+	c.log.epoch++
+	c.epoch = c.log.epoch
+	c.id = c.log.database.id
+	c.generation = generation
+	c.known = c.log.database.applied(generation)
+}
 
-		numbers := seqset.Range{From: e.Value.number - e.Gap, To: e.Value.number}
+func (c *connection) Record() driver.Record {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return driver.Record{ID: c.id, Generation: c.generation, Applied: slices.Clone(c.known)}
+}
+
+func (c *connection) Verify(ctx context.Context) error {
+	defer c.process.w.lock()()
+
+	if err := c.connect(ctx, 0); err != nil {
+		return err
+	}
+
+	return c.verify()
+}
+
+// verify takes the record over again if its epoch has ended, unless it has lost something.
+func (c *connection) verify() error {
+	if c.epoch == c.log.epoch || c.changed != nil {
+		return c.changed
+	}
+
+	d := &c.log.database
+	isSame := d.open(c.generation, c.adopts) == c.generation && c.id == d.id
+	if isSame && len(seqset.Subtract(c.known, d.applied(c.generation))) == 0 {
+		c.beginEpoch(c.generation)
+	} else {
+		c.changed = driver.ErrLedgerChanged
+	}
+
+	return c.changed
+}
+
+// fresh returns the events that are not known to be applied.
+func (c *connection) fresh(events []delivered) []delivered {
+	return filter(events, func(e delivered) bool { return !seqset.Has(c.known, e.Position.SequenceNumber()) })
+}
+
+func (c *connection) Apply(ctx context.Context, events []delivered) error {
+	defer c.process.w.lock()()
+
+	// A batch of duplicates does not reach the database.
+	if len(c.fresh(events)) > 0 {
+		if err := c.connect(ctx, c.waits.Connection); err != nil {
+			return err
+		}
+
+		if err := c.verify(); err != nil {
+			return err
+		}
+	}
+
+	return c.transact(ctx, func(ctx context.Context) error {
+		return c.handle(ctx, events, c.fresh(events), func() ([]delivered, error) { return c.commit(ctx, events) })
+	})
+}
+
+// commit applies the events that are still fresh. Postgres would abort a transaction whose epoch has ended, and the
+// ledger would repeat it.
+func (c *connection) commit(ctx context.Context, events []delivered) ([]delivered, error) {
+	if len(c.fresh(events)) == 0 {
+		return nil, nil
+	}
+
+	if err := cmp.Or(ctx.Err(), c.verify()); err != nil {
+		return nil, err
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	fresh := c.fresh(events)
+	for _, e := range fresh {
+		numbers := seqset.Range{From: e.Position.SequenceNumber() - e.Gap, To: e.Position.SequenceNumber()}
 		c.log.database.commits = append(c.log.database.commits, commit{e.Value, c.generation, numbers})
 		c.known = withRange(c.known, numbers)
 	}
+
+	return fresh, nil
 }
 
-func (c *connection) Close() error { return nil }
+// The simulated ledger passes the same tests as the one on Postgres.
+func TestLedger_Conforms(t *testing.T) {
+	t.Parallel()
+
+	ledgertest.Run(t, func(*testing.T) ledgertest.Database[*event] {
+		p := &process{w: new(world)}
+		l := &eventLog{server: server{database: database{id: mainDatabase}}}
+
+		var latest *connection
+		open := func(_ int64, apply ledgertest.ApplyFunc[*event]) driver.EventLedger[delivered] {
+			latest = &connection{process: p, log: l}
+			latest.handle = func(ctx context.Context, _, fresh []delivered, commit commitFunc) error {
+				err := apply(ctx, fresh)
+				if err == nil {
+					_, err = commit()
+				}
+
+				return err
+			}
+
+			return latest
+		}
+
+		backUp := func() func() {
+			backup := l.database
+			return func() { l.server = server{database: backup, epoch: l.epoch + 1} }
+		}
+
+		return ledgertest.Database[*event]{Open: open, BackUp: backUp, Occupy: func() { latest.waits.Connection = forever }}
+	})
+}

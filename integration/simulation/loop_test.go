@@ -25,6 +25,11 @@ type loop struct {
 	by       *member
 	log      *eventLog
 	run      *run
+	previous *loop // of the partition, or nil
+	began    time.Duration
+
+	isReceiving  bool
+	hasSucceeded bool
 
 	held       []*heldEvent  // from the oldest one that is not acknowledged
 	advancedAt time.Duration // when that has last changed, or the call began
@@ -37,8 +42,7 @@ type loop struct {
 type heldEvent struct {
 	received
 
-	receivedAt time.Duration
-	isAcked    bool
+	isAcked bool
 }
 
 func (lp *loop) world() *world { return lp.log.world() }
@@ -50,18 +54,14 @@ func (m *member) runLoop(ctx context.Context, r *consumer.Receiver[*event]) erro
 	defer w.lock()()
 
 	l := m.group.partition(r.Partition.ID).log
-	lp := &loop{ctx: ctx, receiver: r, by: m, log: l, run: l.runOf(r.Partition.FencingToken), advancedAt: w.now()}
-	lp.loopDelaysAreKept(l.latestLoop)
+	lp := &loop{
+		ctx: ctx, receiver: r, by: m, log: l, run: l.runOf(r.Partition.FencingToken), previous: l.latestLoop,
+		began: w.now(), advancedAt: w.now(),
+	}
 
 	l.latestLoop = lp
 	lp.run.loop = lp
-	lp.run.owned = ctx.Done()
-
-	// Whatever ends the run, a backoff may follow.
-	context.AfterFunc(ctx, func() {
-		defer w.lock()()
-		l.mayRestartAt = max(l.mayRestartAt, w.now()+lp.delay)
-	})
+	lp.loopDelaysAreKept()
 
 	program := lp.ship
 	if m.program.Handler == "flush" {
@@ -72,12 +72,36 @@ func (m *member) runLoop(ctx context.Context, r *consumer.Receiver[*event]) erro
 	w.tracef("%v ends its loop of %v: %v", m, l.p, err)
 
 	if errors.Is(err, errFault) || errors.Is(err, errPanics) {
-		_, lp.delay = retry.ClassOf(err)
-		lp.failedAt = w.now()
-		m.failed(l.p)
+		lp.failed(err)
 	}
 
 	return orPanic(err)
+}
+
+// failed records the first failure that the program reports, unless its run has ended.
+func (lp *loop) failed(err error) {
+	w := lp.world()
+	lp.by.failed(lp.log.p)
+
+	if lp.failedAt == 0 && !isClosed(lp.ctx.Done()) {
+		_, lp.delay = retry.ClassOf(err)
+		lp.failedAt = w.now()
+		w.after(time.Second+w.requests(), lp.failedLoopsAreCanceled)
+	}
+}
+
+// keepsFailing reports whether the member's last two loops have failed, and it has had no success since. lp may be nil.
+func (lp *loop) keepsFailing() bool {
+	hasFailed := func(one *loop) bool {
+		return one != nil && one.by == lp.by && one.failedAt > 0 && !one.hasSucceeded && one.began > lp.log.p.assignedAt
+	}
+
+	return lp != nil && !lp.hasSucceeded && len(lp.held) > 0 && hasFailed(lp.previous) && hasFailed(lp.previous.previous)
+}
+
+// holds reports whether the loop has received an event, and it is not handled yet. lp may be nil.
+func (lp *loop) holds(e *event) bool {
+	return lp != nil && slices.ContainsFunc(lp.held, func(held *heldEvent) bool { return held.Value == e })
 }
 
 // ship sends each event in a request of its own, whose response acknowledges it. It returns without waiting for them.
@@ -117,7 +141,12 @@ func (lp *loop) ship() error {
 				defer close(ended)
 				err := await()
 
-				// If a bad event ended the run at once, the good ones before it might never get through.
+				if err != nil && lp.by.program.Nacks {
+					lp.failed(err)
+					w.unlocked(func() { e.Nack(err) })
+				}
+
+				// Without Nack, the good events before a bad one get through first.
 				for _, other := range earlier {
 					w.wait(other, never)
 				}
@@ -132,7 +161,7 @@ func (lp *loop) ship() error {
 
 // collect sends a batch once it is full, its first event has waited for long enough, or no more events come.
 func (lp *loop) collect() error {
-	w, in := lp.world(), lp.by.program
+	in := lp.by.program
 	size := min(in.batchSize(), cmp.Or(lp.log.p.group.spec.Dependency.MaxEvents, in.batchSize()))
 
 	if err := lp.restoreSnapshot(); err != nil {
@@ -151,17 +180,31 @@ func (lp *loop) collect() error {
 
 		cancel()
 
-		// Once the receiver is closed, the drain timeout replaces the stall limit.
-		if len(batch) > 0 {
-			if err := lp.send(batch, w.drainTimeout(), lp.receiver.AckAll)(); err != nil {
-				return err
-			}
-		}
+		failure := lp.flush(batch)
 
-		if errors.Is(err, consumer.ErrClosed) {
-			return nil
+		switch isLast := errors.Is(err, consumer.ErrClosed); {
+		case isLast && in.JoinsErrors:
+			return errors.Join(err, failure)
+		case isLast || failure != nil:
+			return failure
 		}
 	}
+}
+
+// flush sends a batch, unless it is empty.
+func (lp *loop) flush(batch []*heldEvent) error {
+	if len(batch) == 0 {
+		return nil
+	}
+
+	// Once the receiver is closed, the drain timeout replaces the stall limit.
+	w := lp.world()
+	err := lp.send(batch, w.drainTimeout(), lp.receiver.AckAll)()
+	if err == nil && lp.by.program.Checkpoints {
+		w.unlocked(func() { err = lp.receiver.Checkpoint() })
+	}
+
+	return err
 }
 
 // restoreSnapshot starts after the latest batch, which the destination has stored together with its position.
@@ -181,8 +224,9 @@ func (lp *loop) restoreSnapshot() error {
 // hasSnapshots reports whether the program starts from snapshots. An operator's edits have no effect on such a program,
 // and the simulated operator cannot replace a snapshot.
 func (l *eventLog) hasSnapshots() bool {
-	in := l.p.group.spec.Program
-	return in.Handler == "flush" && in.Snapshots && in.Bounds && !l.world().scenario.has("reset", "skip", "truncate")
+	spec := l.p.group.spec
+	return spec.Program.Handler == "flush" && spec.Program.Snapshots && spec.hasGeneration() &&
+		!l.world().scenario.has("reset", "skip", "truncate")
 }
 
 // receive calls Receive, and checks its events.
@@ -190,7 +234,10 @@ func (lp *loop) receive(ctx context.Context, limit int) (_ []*heldEvent, err err
 	w, l := lp.world(), lp.log
 
 	var events []received
+	lp.isReceiving = true
 	w.unlocked(func() { events, err = lp.receiver.Receive(ctx, limit) })
+	lp.isReceiving = false
+
 	if err != nil {
 		return nil, err
 	}
@@ -198,12 +245,12 @@ func (lp *loop) receive(ctx context.Context, limit int) (_ []*heldEvent, err err
 	var all []delivered
 	for _, e := range events {
 		all = append(all, e.Event)
-		lp.held = append(lp.held, &heldEvent{received: e, receivedAt: w.now()})
+		lp.held = append(lp.held, &heldEvent{received: e})
 	}
 
 	// Only events that cannot be decoded are skipped, so any other ends a series of skips.
 	l.skipsInARow = 0
-	lp.run.skipsInARow = 0
+	l.succeededAt = w.now()
 
 	// To the rules about delivery, this is a call with all events that the loop holds.
 	c := lp.beginCall(lp.held)
@@ -213,6 +260,7 @@ func (lp *loop) receive(ctx context.Context, limit int) (_ []*heldEvent, err err
 		w.tracef("%v receives %v %v", lp.by, l.p, c.events[len(c.events)-len(all):])
 		lp.receivesKeepLimitAndStart(all, limit)
 		c.checkEvents(all, all)
+		lp.run.wasGiven(all)
 
 		for _, one := range all {
 			one.Value.reopen()
@@ -301,6 +349,7 @@ func (lp *loop) acknowledged(c *eventCall, events []*heldEvent) {
 		// Receive deletes the record of an earlier skip, so none may be left.
 		e.Value.history = history{state: stateHandled, settled: c.outcome(), token: c.token, hadSkipRecord: true}
 		lp.log.snapshot = e.Position
+		lp.hasSucceeded = true
 		lp.by.hasSucceeded = true
 		lp.by.mayHaveWorked = true
 	}
@@ -308,17 +357,12 @@ func (lp *loop) acknowledged(c *eventCall, events []*heldEvent) {
 	lp.world().happened("success", c.p)
 }
 
-// mayBeSkippedAgain reports whether a Loop's checkpoint is still before a skipped event, so that the next run reads it.
-func (e *event) mayBeSkippedAgain() bool {
+// mayBeReadAgain reports whether a Loop's checkpoint is still before a skipped event, so that the next run reads it.
+func (e *event) mayBeReadAgain() bool {
 	return e.state == stateSkipped && e.fate != fateGone && e.log.program().isLoop() && !e.log.covers(e)
 }
 
-// isEnding reports whether the consumer gives the loop no more events, but is still waiting for it. lp may be nil.
-func (lp *loop) isEnding() bool {
-	return lp != nil && isClosed(lp.receiver.Draining()) && !isClosed(lp.ctx.Done())
-}
-
-// failsLoop reports whether a Loop will always fail on an event, or on one that may be in the same batch.
+// failsLoop reports whether a Loop will always fail on an event, or on one that may be in the same batch or window.
 func (l *eventLog) failsLoop(e *event) bool {
 	in := l.program()
 	if !in.isLoop() || e.state != statePending {
@@ -326,8 +370,8 @@ func (l *eventLog) failsLoop(e *event) bool {
 	}
 
 	room := 1
-	if in.Handler == "flush" {
-		room = in.batchSize()
+	if in.Handler == "flush" || in.Nacks {
+		room = in.window()
 	}
 
 	for _, other := range l.events[e.index:] {

@@ -3,7 +3,9 @@ package simulation
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -53,7 +55,7 @@ func (g *group) removeControl(kind groups.ControlKind, name string) {
 func control(kind groups.ControlKind) action {
 	return func(w *world, s step) {
 		p, target := w.partitionOf(s), w.machines[s.Machine]
-		if target == nil || p.group.spec.Kind == kindCallers {
+		if target == nil || !p.group.hasOnlyMembers() {
 			return
 		}
 
@@ -83,7 +85,7 @@ func (w *world) workAroundLastingFaults() {
 	for _, g := range w.groups {
 		members := g.liveMembers()
 		broken := filter(members, (*member).isBroken)
-		if g.spec.Kind == kindCallers || (w.options.Check && 2*len(broken) <= len(members)) {
+		if !g.hasOnlyMembers() || (w.options.Check && 2*len(broken) <= len(members)) {
 			continue
 		}
 
@@ -97,7 +99,7 @@ func (g *group) lacksRoom() bool {
 	room := 0
 	for _, m := range g.liveMembers() {
 		switch {
-		case m.isBroken() || !m.lists(g.partitions[0]):
+		case m.isBroken() || !m.listsAll():
 		case m.options.Capacity == 0 || g.spec.Kind == kindJob:
 			return false
 		default:
@@ -148,7 +150,13 @@ func (p *partition) rewrite(since *groups.Snapshot, c tenure.Checkpoint, ops ...
 	return ok
 }
 
-func (p *partition) request() edit.Request { return edit.NewRequest(p.id, operatorID) }
+// request returns the request of an edit that is derived from a snapshot. The operator's name tells the rules which.
+func (p *partition) request(since *groups.Snapshot) edit.Request {
+	return edit.NewRequest(p.id, fmt.Sprint(operatorID, "@", since.Revision))
+}
+
+// printPlan is the time between a command's read and its write.
+func (w *world) printPlan(s step) { w.sleep(time.Duration(s.N) * 50 * time.Millisecond) }
 
 // resetTo is "tenure checkpoint reset --force". It returns the checkpoint that it has written.
 func (p *partition) resetTo(to tenure.Position, reapply bool) (_ tenure.Checkpoint, ok bool) {
@@ -157,7 +165,7 @@ func (p *partition) resetTo(to tenure.Position, reapply bool) (_ tenure.Checkpoi
 		return tenure.Checkpoint{}, false
 	}
 
-	c, err := edit.Reset(since, p.request(), to, reapply)
+	c, err := edit.Reset(since, edit.NewRequest(p.id, operatorID), to, reapply)
 	return c, err == nil && p.rewrite(since, c)
 }
 
@@ -176,17 +184,23 @@ func (w *world) reset(s step) {
 // resetByHand resets a partition to some position. By mistake, that may first be an offset, which the stream lacks.
 func (l *eventLog) resetByHand(s step) {
 	w := l.p.group.w
-	if s.How == "offset" && !l.program().hasLedger() {
+	to := l.positionBefore(len(l.events) * s.N / 6)
+
+	switch in := l.program(); {
+	case s.How != "offset" || in.hasLedger():
+		l.resetTo(to, s.How == "reapply")
+
+	case in.Hub:
+		l.resetTo(tenure.AtOffset(strconv.FormatInt(to.SequenceNumber(), 10)), false)
+
+	default:
 		l.isMisplaced++
 		defer func() { l.isMisplaced-- }()
 
 		l.p.resetTo(tenure.AtOffset("42"), false)
 		w.sleep(min(s.For.get(), 12*time.Second))
 		w.insist(func() bool { return l.resetTo(tenure.Earliest(), false) })
-		return
 	}
-
-	l.resetTo(l.positionBefore(len(l.events)*s.N/6), s.How == "reapply")
 }
 
 func (l *eventLog) resetTo(to tenure.Position, reapply bool) bool {
@@ -206,7 +220,8 @@ func (w *world) retry(s step) {
 	switch {
 	case since == nil:
 	case p.log != nil:
-		c, wasDelayed := edit.Retry(since, p.request())
+		w.printPlan(s)
+		c, wasDelayed := edit.Retry(since, p.request(since))
 		if wasDelayed && p.rewrite(since, c) {
 			p.log.endDelays()
 		}
@@ -224,32 +239,34 @@ func (w *world) retry(s step) {
 	}
 }
 
-// skipByHand is "tenure event skip", for the event that the partition reports as failing.
-func (l *eventLog) skipByHand(step) {
-	p := l.p
+// skipByHand is "tenure event skip", for the event that the partition reports as failing. If it names none, the operator
+// finds the culprit in the program's own log.
+func (l *eventLog) skipByHand(s step) {
+	p, w := l.p, l.world()
 	since := p.group.snapshot()
-	if since == nil || since.Failures[p.id].SequenceNumber == nil {
+	if since == nil {
 		return
+	}
+
+	e := find(l.events, func(e *event) bool { return e.isOwed() && e.wasCalled && w.isActive(e.poison) })
+	if named := since.Failures[p.id].SequenceNumber; named != nil {
+		e = l.numbered(*named)
 	}
 
 	// After a truncation or a recreation, the number may be that of another event.
-	e := l.numbered(*since.Failures[p.id].SequenceNumber)
-	if e == nil || l.isTruncated() || !l.isCurrent(since.Checkpoints[p.id].Position) {
+	isAmbiguous := func() bool { return l.isTruncated() || !l.isCurrent(since.Checkpoints[p.id].Position) }
+	if e == nil || isAmbiguous() {
 		return
 	}
 
-	c, record, err := edit.Skip(since, p.request(), e.number)
+	c, record, err := edit.Skip(since, p.request(since), e.number)
 	if e.isOwed() && !l.covers(e) {
 		l.commandsAreAccepted(err)
 	}
 
-	if err == nil && p.rewrite(since, c, p.group.w.operator.PutSkipped(record)) {
+	w.printPlan(s)
+	if err == nil && !isAmbiguous() && p.rewrite(since, c, w.operator.PutSkipped(record)) {
 		l.wasSkippedByHand(e)
-
-		// The edit replaces any checkpoint that the owner has stored since the snapshot. If the event has just succeeded,
-		// it gets a record nevertheless.
-		l.skipsInARow = min(l.skipsInARow, c.State.Skips)
-		e.hadSkipRecord = false
 	}
 }
 
@@ -300,7 +317,7 @@ func (l *eventLog) truncateByHand() bool {
 	}
 
 	last := l.survivor
-	c, err := edit.Truncate(since, p.request(), last)
+	c, err := edit.Truncate(since, p.request(since), last)
 	if !l.isTruncated() || errors.Is(err, edit.ErrNoSequenceNumber) || !l.isCurrent(c.Position) {
 		return l.resetTo(tenure.Earliest(), true)
 	}

@@ -40,6 +40,7 @@ func newRecorded(g *group) *recorded {
 
 func (r *recorded) addPartition(*partition)                          {}
 func (r *recorded) recordChanged(*partition, string, string, string) {}
+func (r *recorded) load(*partition)                                  {}
 func (r *recorded) checkPeriodically()                               {}
 func (r *recorded) isResult(*member, error) bool                     { return false }
 

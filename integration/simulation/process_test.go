@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -39,6 +40,9 @@ func (p program) with(r release) program {
 			p.Bounds = true
 		}
 	}
+
+	p.Bounds = p.Bounds || p.Hub
+	p.Blocks = p.Blocks || p.Hub
 
 	// A Loop starts its own goroutines.
 	if p.isLoop() {
@@ -73,8 +77,10 @@ type process struct {
 
 	hasBlockedLog bool // at some time
 
-	state     processState
-	stoppedAt time.Duration
+	state      processState
+	stoppedAt  time.Duration
+	drainedAt  time.Duration // when it got SIGTERM, or 0
+	hangsUntil time.Duration
 
 	faults  spans         // while its writes may not reach etcd
 	cuts    int           // steps that affect its link
@@ -105,7 +111,12 @@ type member struct {
 	options balancer.Options
 	runner  runner
 
+	everListed map[string]bool // by its source
+	groupsList string          // the record of the partitions, when it called its source before joining
+	isHung     bool            // Its loop is blocked.
+
 	joinedAt    time.Duration
+	leftAt      time.Duration // when its lease has last ended
 	callEndedAt time.Duration
 	hasReturned bool
 
@@ -127,7 +138,7 @@ type runner interface {
 }
 
 func (m *member) String() string { return m.process.id }
-func (m *member) isLive() bool   { return m.process.isLive() && !m.hasReturned }
+func (m *member) isLive() bool   { return m.process.isLive() && !m.hasReturned && !m.isHung }
 
 func (w *world) liveProcesses() []*process { return filter(w.processes, (*process).isLive) }
 
@@ -138,17 +149,8 @@ func (w *world) start(machine int) {
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &process{
-		w: w, id: fmt.Sprintf("m%d-%d", machine, len(w.processes)), machine: machine, cancel: cancel,
-		ended: make(chan struct{}), log: &testmember.BlockableLog{LevelEnabler: zap.InfoLevel},
-		clock: &clock{began: w.began, rate: ofMachine(w.options.ClockRates, machine, 1)},
-	}
-
-	p.name = p.id
-	if w.hasStableNames() {
-		p.name = fmt.Sprint("m", machine)
-	}
-
+	p := w.newProcess(machine)
+	p.cancel = cancel
 	p.client, p.link = w.etcd.Client()
 	p.link.Delay(w.options.Latency.get())
 
@@ -159,11 +161,26 @@ func (w *world) start(machine int) {
 
 	for _, g := range w.groups {
 		if g.index == 0 || !slices.Contains(g.spec.Without, machine) {
-			p.members = append(p.members, p.newMember(g))
+			p.join(g)
 		}
 	}
 
 	go p.run(ctx)
+}
+
+func (w *world) newProcess(machine int) *process {
+	p := &process{
+		w: w, id: fmt.Sprintf("m%d-%d", machine, len(w.processes)), machine: machine,
+		ended: make(chan struct{}), log: &testmember.BlockableLog{LevelEnabler: zap.InfoLevel},
+		clock: &clock{began: w.began, rate: ofMachine(w.options.ClockRates, machine, 1)},
+	}
+
+	p.name = p.id
+	if w.hasStableNames() {
+		p.name = fmt.Sprint("m", machine)
+	}
+
+	return p
 }
 
 // addMachine starts a process on a new machine, which no step can name.
@@ -177,6 +194,7 @@ func (w *world) hasStableNames() bool { return w.options.StableNames || w.option
 func (w *world) fleetChanged() {
 	w.changedAt = max(w.changedAt, w.now())
 	w.unsettle(0)
+	w.stir(0)
 }
 
 func ofMachine[T any](all []T, machine int, fallback T) T {
@@ -189,7 +207,7 @@ func ofMachine[T any](all []T, machine int, fallback T) T {
 
 func (p *process) newMember(g *group) *member {
 	w := p.w
-	m := &member{process: p, group: g, program: g.spec.Program.with(w.release)}
+	m := &member{process: p, group: g, program: g.spec.Program.with(w.release), everListed: make(map[string]bool)}
 	m.options = balancer.Options{
 		OwnerID:            p.name,
 		ProgramVersion:     p.id, // It tells processes with the same name apart.
@@ -200,6 +218,8 @@ func (p *process) newMember(g *group) *member {
 		CheckpointInterval: w.options.CheckpointInterval.get(),
 		Grace:              w.options.Grace.get(),
 		StallLimit:         w.options.StallLimit.get(),
+		RebalanceDelay:     w.options.RebalanceDelay.get(),
+		SourceInterval:     w.options.SourceInterval.get(),
 		Logger:             p.logger(),
 
 		// This is the only internal API that a member uses. Its clock and its lock would be the kernel's.
@@ -214,12 +234,70 @@ func (p *process) newMember(g *group) *member {
 		m.options.Check = m.check
 	}
 
+	if w.options.ByCount {
+		m.options.BalanceBy = balancer.ByCount
+	}
+
+	if w.scenario.has("hang") {
+		m.options.OnEvent = func(balancer.Event) {
+			defer w.lock()()
+			m.hangIfDue()
+		}
+	}
+
+	return m
+}
+
+// join creates the process's member of a group.
+func (p *process) join(g *group) {
+	m := p.newMember(g)
+
 	var err error
 	m.runner, err = g.work.newRunner(m)
-	require.NoError(w.t, err)
+	require.NoError(p.w.t, err)
 
+	p.members = append(p.members, m)
 	g.members = append(g.members, m)
-	return m
+}
+
+// hangIfDue blocks the member's loop while its process has that fault. Its lease should then expire.
+func (m *member) hangIfDue() {
+	p, w := m.process, m.process.w
+	if w.now() >= p.hangsUntil || p.isDead() {
+		return
+	}
+
+	w.tracef("%v hangs in %s", m, m.group.id.Stream)
+	m.isHung = true
+	p.disturb(w.leaseTTL())
+
+	w.sleep(p.hangsUntil - w.now())
+	m.isHung = false
+	p.disturb(0)
+}
+
+// alive returns the result of a liveness probe.
+func (m *member) alive() (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+
+	m.process.w.unlocked(func() { err = m.runner.Alive(ctx) })
+	return err
+}
+
+// lacksProof reports whether the member is unready because of its handlers.
+func (m *member) lacksProof() bool {
+	err := m.runner.Ready()
+	return err != nil && strings.Contains(err.Error(), "no handler has proved healthy")
+}
+
+// share returns the number of partitions that are assigned to the process in all groups.
+func (p *process) share() (n int) {
+	for _, m := range p.members {
+		n += m.share()
+	}
+
+	return n
 }
 
 func (p *process) logger() *zap.Logger {
@@ -269,21 +347,29 @@ func (m *member) returned(err error) {
 
 	w.tracef("%v leaves %s: %v", m, m.group.id.Stream, err)
 	w.fleetChanged()
+	m.leftAt = w.now()
 	m.shutdownsAreTimely()
 
-	switch {
-	case !p.isLive():
-		m.group.work.isResult(m, err)
-		m.shutdownsSucceed(err)
-	case m.group.work.isResult(m, err):
-		m.shutdownsSucceed(err)
-	case errors.Is(err, balancer.ErrOwnerInUse):
-		// Its predecessor has not left yet.
-		p.stop()
-		w.restartSoon(p.machine)
-	default:
+	if !m.group.work.isResult(m, err) {
 		m.membersKeepRunning(err)
+
+		if p.isLive() {
+			p.stop()
+			w.restartSoon(p.machine)
+		}
 	}
+
+	m.shutdownsSucceed(err)
+}
+
+// hasNamesake reports whether the member may have met a live process with its owner ID.
+func (m *member) hasNamesake() bool {
+	return slices.ContainsFunc(m.group.members, func(other *member) bool {
+		p := other.process
+		isAround := m.joinedAt == 0 || other.joinedAt > m.joinedAt || (!other.hasReturned && !p.isDead())
+
+		return other != m && p.name == m.process.name && isAround
+	})
 }
 
 // restartSoon starts another process on a machine, as an orchestrator would.
@@ -300,6 +386,7 @@ func (p *process) stop() {
 
 	p.w.tracef("%s stops", p.id)
 	p.state = processStopping
+	p.drainedAt = p.w.now()
 	p.stoppedAt = p.w.now()
 	p.w.fleetChanged()
 	p.cancel()

@@ -3,8 +3,6 @@ package simulation
 import (
 	"errors"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/tenure-go/tenure"
@@ -13,21 +11,14 @@ import (
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
-// The rules for consumers. That no event is lost follows from checkpointsCoverOnlySettledEvents and groupsCatchUp.
+// The rules for consumers. That no event is lost follows from checkpointsCoverOnlySettledEvents and groupsCatchUp. The
+// pace of retries is checked in consumer/internal/schedule, where no I/O blurs it.
 
-// checkStart checks the start of a call. A ledger has omitted the events that are not fresh.
-func (c *eventCall) checkStart(all, fresh []delivered) {
-	c.callsAreLimited()
-	c.retriesLeaveCallsToOthers()
-	c.outagesSpaceRetries()
-	c.failedBatchesAreHalved()
-	c.checkEvents(all, fresh)
-}
-
-// checkEvents checks the events of a call, or those that a Loop has received.
+// checkEvents checks the events of a call, or those that a Loop has received. A ledger has omitted the ones that are
+// not fresh.
 func (c *eventCall) checkEvents(all, fresh []delivered) {
 	for _, one := range all {
-		c.p.log.runsHaveOneGeneration(c.run, c.by, one.Position)
+		c.p.log.runsHaveOneGeneration(c.run, one.Position)
 		if e := one.Value; e.fate == fateOwed || e.fate == fatePassed {
 			c.eventsHaveTheirGeneration(one)
 			c.coveredEventsAreNotDelivered(e)
@@ -42,88 +33,63 @@ func (c *eventCall) checkEvents(all, fresh []delivered) {
 			c.crashesRepeatLittle(e)
 			c.keysStayInOrder(e)
 			c.delaysAreKept(e)
-			c.retriesBackOff(e)
 			c.attemptsAreLimited(e)
 			c.attemptsAreNumbered(one)
 		}
 	}
 }
 
-// checkCheckpoint checks a checkpoint that a member has stored.
-func (l *eventLog) checkCheckpoint() {
-	l.resetsAreCarriedOutOnce()
+// checkDeadlines checks a partition whose owner can work on it, in a quiet period.
+func (l *eventLog) checkDeadlines() {
+	r := l.currentRun()
+	l.failuresAreReported()
+	l.reportedEventIsToBlame()
+	l.brokenStreamsPause()
 
-	for _, e := range l.events {
-		if e.fate == fateOwed && l.covers(e) {
-			e.checkpointsCoverOnlySettledEvents()
-			e.skipsAreRecorded()
-		}
+	if r.loop != nil {
+		r.loop.stuckLoopsAreCanceled()
 	}
-}
 
-func (c *consumers) checkPeriodically() {
-	for _, p := range c.g.partitions {
-		l := p.log
-		if l.program().hasLedger() {
-			l.backUp()
-		}
-
-		if p.isUndisturbed() && l.isMisplaced == 0 {
-			l.healthyKeysAreNotDelayed()
-			l.retriesAreTimely()
-			l.outagesAreProbed()
-			l.permanentErrorsSkip()
-			l.failuresAreReported()
-			l.reportedEventIsToBlame()
-			l.truncationsPause()
-			l.idlePollsCheckBounds()
-			l.blockedReadersAreReplaced()
-			l.disorderPauses()
-
-			if lp := l.currentRun().loop; lp != nil {
-				lp.stuckLoopsAreCanceled()
-			}
-		}
+	// An open reader shows that the partition is not waiting for a restart.
+	if r.isReading() {
+		l.healthyKeysAreNotDelayed()
+		l.boundsAreWatched()
+		l.blockedReadersAreReplaced()
 	}
 }
 
 // Delivery.
 
 // A checkpoint covers an event only after it was handled or skipped. A restore may have undone that since.
-func (e *event) checkpointsCoverOnlySettledEvents() {
-	if l := e.log; e.state == statePending && !e.wasLost {
-		l.world().violatedf(l.p, "the checkpoint at %v %v covers %v", l.checkpoint.Position, l.ahead, e)
-	}
+func (l *eventLog) checkpointsCoverOnlySettledEvents() {
+	missed := find(l.events, func(e *event) bool { return e.isOwed() && !e.wasLost && l.covers(e) })
+	l.p.expectf(missed == nil, "the checkpoint at %v %v covers %v", l.checkpoint.Position, l.ahead, missed)
 }
 
 // No owner delivers an event that the stored checkpoint covers. So a rewind is stored before its first call.
 func (c *eventCall) coveredEventsAreNotDelivered(e *event) {
-	if l := e.log; c.token == c.p.token && l.covers(e) {
-		c.world().violatedf(c.p, "%v gets %v, but the checkpoint is at %v %v", c.by, e, l.checkpoint.Position, l.ahead)
+	if c.token == c.p.token {
+		c.expectf(!e.log.covers(e), "it has %v, which the checkpoint covers", e)
 	}
 }
 
 // An event is repeated only if a crash, a fault of etcd or an operator came within a CheckpointInterval of its call. So
 // joins, leaves and deploys repeat nothing.
 func (c *eventCall) repeatsHaveExcuse(e *event) {
-	// A Loop's checkpoint covers a skip only once the earlier events are acknowledged, and its snapshot has no skips.
-	if c.by.program.isLoop() && e.state == stateSkipped && e.settled.by != nil {
-		return
-	}
-
-	if e.state != statePending && (e.settled.by == nil || !c.p.mayForgetMark(e.settled)) {
-		c.world().violatedf(c.p, "%v gets %v, which was settled at %v", c.by, e, e.settled.at)
+	if e.state != statePending {
+		isOwnersWork := e.settled.by != nil
+		c.expectf(isOwnersWork && (c.p.mayForgetMark(e.settled) || c.world().excuses(limitLoopRepeats, e.mayBeReadAgain())),
+			"it has %v, which was settled at %v", e, e.settled.at)
 	}
 }
 
-// A crash repeats at most CheckpointCount events.
+// A crash repeats at most CheckpointCount events, and those that a Loop holds.
 func (c *eventCall) crashesRepeatLittle(e *event) {
 	limit := c.by.program.CheckpointCount
-	if e.state != stateHandled || limit == 0 || len(c.p.takenAway) > 0 || c.by.program.hasLedger() {
+	if e.state != stateHandled || limit == 0 || c.by.program.hasLedger() {
 		return
 	}
 
-	// Receive waits for the checkpoint that is due, but the events that a Loop holds can be acknowledged meanwhile.
 	if lp := e.log.runOf(e.token).loop; lp != nil {
 		limit += lp.by.program.window() - 1
 	}
@@ -132,220 +98,89 @@ func (c *eventCall) crashesRepeatLittle(e *event) {
 		return other.state == stateHandled && other.fate == fateOwed && other.settled.by == e.settled.by &&
 			!e.log.covers(other) && other.settled.at >= e.settled.at && other.token == e.token
 	})
-	if repeats > limit {
-		c.world().violatedf(c.p, "%d events are repeated, beginning with %v", repeats, e)
-	}
+	c.expectf(repeats <= limit || c.world().wasRolledBack(e.settled.at), "%d events are repeated, from %v on", repeats, e)
 }
 
 // An event starts only after all earlier ones of its key are settled. Without Concurrency, a partition is one key.
 func (c *eventCall) keysStayInOrder(e *event) {
-	for _, older := range e.log.events[:e.index] {
-		if older.isOwed() && older.mustPrecede(e, c.by.program) && !slices.Contains(c.events, older) {
-			c.world().violatedf(c.p, "%v gets %v before %v", c.by, e, older)
-		}
-	}
+	passed := find(e.log.events[:e.index], func(older *event) bool {
+		return older.isOwed() && older.mustPrecede(e, c.by.program) && !slices.Contains(c.events, older)
+	})
+	c.expectf(passed == nil, "it has %v before %v", e, passed)
 }
 
 // A partition has at most Concurrency calls, and none exceeds the batch size.
 func (c *eventCall) callsAreLimited() {
-	if in := c.by.program; len(c.run.calls) >= in.concurrency() || len(c.events) > in.batchSize() {
-		c.world().violatedf(c.p, "%v gets %v during %d other calls", c.by, c.events, len(c.run.calls))
-	}
+	in, others := c.by.program, len(c.run.calls)
+	c.expectf(others < in.concurrency() && len(c.events) <= in.batchSize(), "it has %v during %d others", c.events, others)
 }
 
 // A ledger is told of the whole gap before an event, even across a move, so that its record has no holes.
 func (c *eventCall) gapsAreExact(one delivered) {
-	e := one.Value
-	isPlain := c.by.program.hasLedger() && len(c.p.takenAway) == 0 && e.log.databaseChanges == 0 && e.index > 0 &&
-		e.log.truncatedAt == 0 && e.log.events[e.index-1].fate == fateOwed
-	if isPlain && one.Gap != e.number-e.log.events[e.index-1].number-1 {
-		c.world().violatedf(c.p, "%v has a gap of %d after %v", e, one.Gap, e.log.events[e.index-1])
+	e, l := one.Value, c.p.log
+	isUnchanged := len(c.p.takenAway) == 0 && l.restores == 0 && l.truncatedAt == 0
+	if c.by.program.hasLedger() && isUnchanged && e.index > 0 && l.events[e.index-1].fate == fateOwed {
+		c.expectf(one.Gap == e.number-l.events[e.index-1].number-1, "%v has a gap of %d", e, one.Gap)
 	}
 }
 
 // With a ledger, no event has two effects, unless an operator has asked for that.
 func (e *event) effectsHappenOnce() {
-	if e.log.database.has(e) {
-		e.log.world().violatedf(e.log.p, "%v is applied again", e)
-	}
+	effects := count(e.log.database.commits, func(c commit) bool { return c.event == e })
+	e.log.p.expectf(effects == 1, "%v has %d effects", e, effects)
 }
 
 // Failures.
 
 // No retry comes before the time of a RetryAfter, even in another process.
 func (c *eventCall) delaysAreKept(e *event) {
-	isKnown := e.delayedIn == nil || e.delayedIn == c.run
-	if early := e.due - c.began; early > time.Millisecond && isKnown && !c.p.mayForgetMark(e.delayed) {
-		c.world().violatedf(c.p, "%v gets %v %v early", c.by, e, early)
+	if early := e.due - c.began; e.due > 0 {
+		isUnstored := e.delayedIn != nil && e.delayedIn != c.run
+		c.expectf(early <= time.Millisecond || c.p.mayForgetMark(e.delayed) || c.world().excuses(limitRetries, isUnstored),
+			"it has %v %v early", e, early)
 	}
 }
 
-// Within an ownership, retries wait for the RetryDelay, which doubles up to a minute. An outage shortens it to 8 s, but
-// not for failures that lead to a skip.
-func (c *eventCall) retriesBackOff(e *event) {
-	if _, hasFailed := c.run.failing[e]; hasFailed && c.began < e.retryAt {
-		c.world().violatedf(c.p, "%v gets %v %v early", c.by, e, e.retryAt-c.began)
-	}
-}
-
-// An event is retried within a minute, or when its RetryAfter is over, unless calls are busy.
-func (l *eventLog) retriesAreTimely() {
-	w, r := l.world(), l.currentRun()
-	isLate := slices.ContainsFunc(l.events, func(e *event) bool {
-		_, isFailing := r.failing[e]
-		return isFailing && e.isOwed() && w.now() > max(e.due, e.failedAt+maxBackoff)
-	})
-
-	if w.persists(l, 10*time.Second, isLate && len(r.calls) == 0 && r.calledAt < w.now()-tick && !l.mayBeRestarting()) {
-		w.violatedf(l.p, "%v retries nothing", l.p.owner)
-	}
-}
-
-// Retries use at most half of the calls.
-func (c *eventCall) retriesLeaveCallsToOthers() {
-	retries := count(c.run.calls, func(other *eventCall) bool { return other.isRetry })
-	if c.isRetry && retries >= max(1, c.by.program.concurrency()/2) {
-		c.world().violatedf(c.p, "%v retries %v during %d other retries", c.by, c.events, retries)
-	}
-}
-
-// isInOutage reports whether so many calls have failed in a row that a dependency is assumed to be down.
-func (r *run) isInOutage(in program) bool { return r.failuresInARow >= max(5, in.concurrency()) }
-
-// In an outage, the failing keys share one retry per RetryDelay.
-func (c *eventCall) outagesSpaceRetries() {
-	r, in := c.run, c.by.program
-	waitingKeys := len(r.failing) - len(r.calls)
-	mustTakeTurn := c.isRetry && r.isInOutage(in) && waitingKeys > 2 && in.batchSize() == 1
-	if mustTakeTurn && r.retriedAt > 0 && c.began < r.retriedAt+in.retryDelay() {
-		c.world().violatedf(c.p, "%v retries %v only %v after the last retry", c.by, c.events, c.began-r.retriedAt)
-	}
-}
-
-// In an outage, a partition makes a call every 8 s, if a key waits after a failure that neither leads to a skip nor has
-// requested a delay. So it catches up within 8 s of the end.
-func (l *eventLog) outagesAreProbed() {
-	w, r := l.world(), l.currentRun()
-	mayProbe := slices.ContainsFunc(l.events, func(e *event) bool {
-		c := r.failing[e]
-		return c != nil && e.isOwed() && !c.leadsToSkip() && c.fault.how != failAfter
-	})
-
-	isSilent := len(r.calls) == 0 && r.calledAt < w.now()-probeInterval && !l.mayBeRestarting()
-	if w.persists(r, 2*time.Second, mayProbe && r.isInOutage(l.p.owner.program) && isSilent) {
-		w.violatedf(l.p, "%v has made no call since %v", l.p.owner, r.calledAt)
-	}
-}
-
-// Until a call succeeds, the events of a failed batch come in calls of at most half its size.
-func (c *eventCall) failedBatchesAreHalved() {
-	for _, e := range c.events {
-		if size := c.run.splits[e]; size > 0 && len(c.events) > (size+1)/2 {
-			c.world().violatedf(c.p, "%v gets %v, after %v has failed in a batch of %d", c.by, c.events, e, size)
-		}
-	}
-}
-
-// A failing key does not delay the first call for an event of another key, unless a documented limit is reached or
-// first calls are busy. Nor does a delay that is over, or that an operator has ended.
+// While a call is idle, neither a failing nor a slow key delays the first call for an event of another key.
 func (l *eventLog) healthyKeysAreNotDelayed() {
-	w, r := l.world(), l.currentRun()
-	isBusy := r.firstCallAt > w.now()-tick || slices.ContainsFunc(r.calls, func(c *eventCall) bool {
-		return !c.isRetry || c.by.program.CheckpointCount > 0
-	})
-	if isBusy || l.mayBeRestarting() || r.drops > 0 || l.isTruncated() || l.isBlockedByLostEvent() {
+	w, r, in := l.world(), l.currentRun(), l.p.owner.program
+	if !r.isIdle(in) || !l.isBrokerSound() {
 		return
 	}
 
-	// An owner learns that an undecodable event is gone only when it reads again, after its backoff.
-	if e := l.reportedEvent(); e != nil && e.isUndecodable && e.fate == fateGone {
-		return
+	due, _ := l.due(in, (*event).isUnderWay)
+	if e := find(due, func(e *event) bool { return !r.loop.holds(e) }); e != nil {
+		l.p.expectf(w.within(20*time.Second, [2]any{r, e}, l.hasLostEvents()), "%v does not get %v", l.p.owner, e)
 	}
-
-	// In an outage, an event that has failed in an earlier run waits for its turn like any other retry.
-	waits := func(e *event) bool {
-		return e.awaitsRetry() || (e.isOwed() && e.failedAt > 0 && r.isInOutage(l.p.owner.program))
-	}
-
-	due, _ := l.due(l.p.owner.program, waits)
-	if w.persists(r, 20*time.Second+w.checkpointInterval(), len(due) > 0) {
-		w.violatedf(l.p, "%v does not get %v", l.p.owner, due[0])
-	}
-}
-
-// mayBeRestarting reports whether the partition may be waiting for a restart, or for a hung call before that.
-func (l *eventLog) mayBeRestarting() bool {
-	w, p := l.world(), l.p
-	if owned := l.currentRun().owned; owned != nil && !isClosed(owned) {
-		return l.currentRun().loop.isEnding()
-	}
-
-	since := w.now() - maxBackoff - 5*time.Second
-	isRecent := func(at time.Duration) bool { return at > 0 && at > since }
-
-	return isRecent(l.mayRestartAt) || isRecent(p.abortedAt) || p.owner.hasCallIn(p) || !w.reachesEtcd(since)
-}
-
-// isBlockedByLostEvent reports whether the owner still has events that the broker has lost, or has yet to notice that.
-func (l *eventLog) isBlockedByLostEvent() bool {
-	r := l.currentRun()
-	for e := range r.failing {
-		if e.fate == fateGone {
-			return true
-		}
-	}
-
-	// The owner has read the event, and waits for the delay that an earlier one has stored.
-	isDelayed := func(e *event) bool { return e.fate == fateGone && e.readIn == r && l.world().now() < e.due }
-
-	return r.generation != l.generation || slices.ContainsFunc(l.events, isDelayed)
 }
 
 // A partition that keeps failing says so, which "tenure partition list" shows.
 func (l *eventLog) failuresAreReported() {
-	w, r := l.world(), l.currentRun()
-	isFailing := len(r.failing) > 0 && r.failuresInARow > 0 && r.succeededAt < w.now()-tick
-	isFailing = isFailing || (r.loop != nil && r.loop.failedAt > 0)
-	if w.persists(r, time.Minute, isFailing && l.p.group.records["report/failure/"+l.p.id] == "") {
-		w.violatedf(l.p, "%v reports nothing", l.p.owner)
+	if r := l.currentRun(); (len(r.failing) > 0 && r.succeededAt < l.world().now()-tick) || r.loop.keepsFailing() {
+		l.p.expectf(l.world().within(time.Minute, r, l.p.isReported()), "%v reports nothing", l.p.owner)
 	}
 }
 
 // While its machine and the dependency work, a partition names only an event that fails by itself. An operator may skip
-// that event.
+// that event. The report of an outage stays until the next retry, which can take as long as the longest RetryAfter.
 func (l *eventLog) reportedEventIsToBlame() {
-	w, e := l.world(), l.reportedEvent()
-	isGood := e != nil && e.isOwed() && e.poison == nil && l.p.group.spec.Dependency.RateLimit == 0
-
-	// The report of an outage stays until the next retry, which can take as long as the longest RetryAfter.
-	if w.persists(e, 2*time.Minute, isGood) {
-		w.violatedf(l.p, "%v is reported as failing, but is a good event", e)
+	if e := l.reportedEvent(); e != nil && l.p.group.spec.Dependency.RateLimit == 0 {
+		l.p.expectf(l.world().within(2*time.Minute, e, e.poison != nil), "it names the good event %v", e)
 	}
 }
 
 // A report never names an event that has failed only together with others.
 func (l *eventLog) namedEventsHaveFailedAlone() {
-	if e := l.reportedEvent(); e != nil && e.isOwed() && !e.wasAlone && e.failedReads == 0 {
-		l.world().violatedf(l.p, "%v is reported as failing", e)
+	if e := l.reportedEvent(); e != nil {
+		l.p.expectf(e.callsAlone > 0 || e.failedReads > 0, "it names %v", e)
 	}
 }
 
 // Only an owner that is ready marks a checkpoint as blocked, so that broken processes cannot excuse each other.
 func (l *eventLog) onlyReadyOwnersSetBlocked(wasBlocked bool) {
-	isSet := l.checkpoint.State.Blocked && !wasBlocked && !l.wasBlocked
-	if m := l.p.owner; isSet && m != nil && m.lacksProof() {
-		l.world().violatedf(l.p, "%v has set it: %v", m, m.runner.Ready())
+	if m := l.p.owner; l.checkpoint.State.Blocked && !wasBlocked && !l.wasBlocked && m != nil {
+		m.expectf(!m.lacksProof(), "it has set that of %v", l.p)
 	}
-}
-
-// reportedEvent returns the event that the partition reports as failing, or nil if that is none of the stream's.
-func (l *eventLog) reportedEvent() *event {
-	report := l.p.condition()
-	if report.Count == 0 || report.SequenceNumber == nil || l.isTruncated() || l.isBlockedByLostEvent() {
-		return nil
-	}
-
-	return l.numbered(*report.SequenceNumber)
 }
 
 // Skips.
@@ -355,222 +190,163 @@ func (l *eventLog) reportedEvent() *event {
 func (e *event) goodEventsAreNotSkipped(by *member) {
 	limit := by.program.SkipAfter
 	isRejected := e.isPermanent || (e.failedReads > 0 && e.isRejected)
-	isBad := isRejected || (limit > 0 && max(len(e.failures), e.failedReads) >= limit)
-	if !isBad && e.fate == fateOwed {
-		e.log.world().violatedf(e.log.p, "%v skips %v after %d failures", by, e, len(e.failures))
-	}
+	isExhausted := limit > 0 && max(len(e.failures), e.failedReads) >= limit
+	by.expectf(isRejected || isExhausted, "it skips %v after %d failures", e, len(e.failures))
 }
 
-// An event gets no more than SkipAfter attempts in the whole group, unless the limit on skips is reached.
+// OnSkip is called again for an event only if its skip was not stored.
+func (e *event) skipsHappenOnce(by *member) {
+	isFirst := e.state != stateSkipped
+	by.expectf(isFirst || (e.settled.by != nil && e.log.p.mayForget(e.settled, 0)), "it skips %v again", e)
+}
+
+// An event gets no more than SkipAfter attempts in the whole group, and no call of a run after a permanent error.
 func (c *eventCall) attemptsAreLimited(e *event) {
-	in := c.by.program
 	e.attempts = slices.DeleteFunc(e.attempts, c.p.mayForgetMark)
-	if in.SkipAfter > 0 && len(e.attempts) >= in.SkipAfter && e.log.skips < in.maxSkips() {
-		c.world().violatedf(c.p, "%v gets %v after %d attempts", c.by, e, len(e.attempts))
+
+	in, last := c.by.program, c.run.failing[e]
+	isRejected := last != nil && last.isAlone() && last.fault.is(failPermanent)
+	if isRejected || (in.SkipAfter > 0 && len(e.attempts) >= in.SkipAfter) {
+		c.expectf(c.world().excuses(limitSkips, e.log.mostSkips >= in.maxSkips()), "it has %v again", e)
 	}
 }
 
 // Event.Attempt follows the failures that must count, and exceeds none that may. After the first, an event is alone.
 func (c *eventCall) attemptsAreNumbered(one delivered) {
 	e := one.Value
-	isTooHigh := one.Attempt > len(e.failures)+1 && len(c.p.takenAway) == 0 && e.log.restoredAt == 0
+	isTooHigh := one.Attempt > e.callsAlone+1
 	isTooLow := one.Attempt <= min(len(e.attempts), c.by.program.SkipAfter-1)
-	if isTooLow || isTooHigh || (one.Attempt > 1 && !c.isAlone()) {
-		c.world().violatedf(c.p, "%v gets %v as attempt %d, after %d failures", c.by, e, one.Attempt, len(e.failures))
-	}
+	c.expectf(!isTooLow && !isTooHigh && (one.Attempt == 1 || c.isAlone()), "%v is attempt %d", e, one.Attempt)
 }
 
-// In an outage, an unmarked error uses an attempt only if no older event fails in the same way.
-func (e *event) outagesSkipOnlyOldest(by *member, r *run) {
-	if c := r.failing[e]; c != nil && c.wasBehindOlder && c.fault.how != failPermanent {
-		e.log.world().violatedf(e.log.p, "%v skips %v although an older event fails", by, e)
-	}
+// At most MaxConsecutiveSkips skips in a row are stored, across restarts and moves.
+func (l *eventLog) consecutiveSkipsAreLimited() {
+	l.p.expectf(l.skipsInARow <= l.program().maxSkips(), "%d events are skipped in a row", l.skipsInARow)
 }
 
-// An event with a permanent error of its own is skipped, whatever other keys do, unless the limit on skips is reached.
-func (l *eventLog) permanentErrorsSkip() {
-	w, r := l.world(), l.currentRun()
-	for e, c := range r.failing {
-		isRejected := c.fault == e.poison && c.fault.how == failPermanent && e.isOwed()
-		if w.persists(e, 30*time.Second, isRejected && l.skips < l.program().maxSkips() && !l.mayBeRestarting()) {
-			w.violatedf(l.p, "%v is not skipped", e)
+// A checkpoint that covers a skipped event comes with its record. If the event is handled after all, that is deleted.
+func (l *eventLog) skipsAreRecorded() {
+	for _, e := range l.events {
+		if isSkipped := e.state == stateSkipped; (isSkipped || e.hadSkipRecord) && e.fate == fateOwed && l.covers(e) {
+			l.p.expectf(l.hasSkipRecord(e) == isSkipped, "%v is skipped: %v, but the records differ", e, isSkipped)
 		}
 	}
 }
 
-// No ownership skips more than MaxConsecutiveSkips events in a row.
-func (l *eventLog) consecutiveSkipsAreLimited(r *run) {
-	if r.skipsInARow > l.program().maxSkips() {
-		l.world().violatedf(l.p, "%d events are skipped in a row", r.skipsInARow)
+// Only the same event deletes or replaces the record of a skip, and not one of another generation with its number.
+func (l *eventLog) skipRecordsStay(number int64, before, after groups.SkippedEvent) {
+	if at := tenure.At(number); before.Stream != "" {
+		hasSucceeded := l.succeeded[at.WithGeneration(before.Stream)] || l.succeeded[at]
+		l.p.expectf(hasSucceeded || after.Stream == before.Stream, "the record of %d in %s is gone", number, before.Stream)
 	}
 }
 
-// The count survives restarts and moves.
-func (l *eventLog) consecutiveSkipsSurviveMoves() {
-	if l.skipsInARow > l.program().maxSkips() {
-		l.world().violatedf(l.p, "%d events are skipped in a row", l.skipsInARow)
-	}
-}
-
-// A checkpoint that covers a skipped event comes with its record. If the event is handled after all, that is deleted.
-func (e *event) skipsAreRecorded() {
-	isRecorded := e.log.hasSkipRecord(e)
-	if (e.state == stateSkipped && !isRecorded) || (e.state == stateHandled && e.hadSkipRecord && isRecorded) {
-		e.log.world().violatedf(e.log.p, "%v is skipped: %v, and has a record: %v", e, e.state == stateSkipped, isRecorded)
-	}
-}
-
-// Only a success of the same event deletes the record of a skip, and not one of another generation with its number.
-// For a Loop, it is enough that the event can be decoded.
-func (l *eventLog) skipRecordsStay(key string, skip groups.SkippedEvent) {
-	number, _ := strconv.ParseInt(key[strings.LastIndex(key, "/")+1:], 10, 64)
-	at := tenure.At(number)
-	if skip.Stream != "" && !l.succeeded[at.WithGeneration(skip.Stream)] && !l.succeeded[at] {
-		l.world().violatedf(l.p, "the record of %d in generation %s is deleted", number, skip.Stream)
-	}
-}
-
-// Positions.
+// Operators.
 
 // The events that a reset has moved past are not delivered, not even by a rewind.
 func (c *eventCall) resetsAreObeyed(e *event) {
-	if e.fate == fatePassed {
-		c.world().violatedf(c.p, "%v gets %v", c.by, e)
-	}
-}
-
-// An operator can skip the event that is reported as failing, and truncate at the last event that has survived.
-func (l *eventLog) commandsAreAccepted(err error) {
-	if err != nil && !errors.Is(err, edit.ErrNoSequenceNumber) {
-		l.world().violatedf(l.p, "the operator gets: %v", err)
-	}
-}
-
-// A stream that has not asked for offsets never gets a position without a sequence number.
-func (l *eventLog) streamsGetSequenceNumbers(at tenure.Position) {
-	if !at.IsZero() && !at.HasSequenceNumber() {
-		l.world().violatedf(l.p, "the stream is opened at %v", at)
-	}
-}
-
-// A run's readers, events and record all have one generation.
-func (l *eventLog) runsHaveOneGeneration(r *run, m *member, at tenure.Position) {
-	if r.stamp == nil {
-		r.stamp = new(at.Generation())
-	}
-
-	if at.Generation() != *r.stamp {
-		l.world().violatedf(l.p, "%v uses the generations %q and %q", m, *r.stamp, at.Generation())
-	}
-}
-
-// If the stream has bounds, that is the generation in which the event was published.
-func (c *eventCall) eventsHaveTheirGeneration(one delivered) {
-	if c.by.program.Bounds && one.Position.Generation() != c.p.log.generationName() {
-		c.world().violatedf(c.p, "%v gets %v in generation %q", c.by, one.Value, one.Position.Generation())
+	if len(c.p.takenAway) > 0 {
+		c.expectf(e.fate != fatePassed, "it has %v", e)
 	}
 }
 
 // An owner's checkpoint has neither the mark of a reset, nor a request to forget events.
 func (l *eventLog) resetsAreCarriedOutOnce() {
-	if state := l.checkpoint.State; state.Reset || state.Forget != "" {
-		l.world().violatedf(l.p, "the checkpoint of %s has %+v", l.checkpoint.OwnerID, state)
+	if state := l.checkpoint.State; len(l.p.takenAway) > 0 {
+		l.p.expectf(!state.Reset && state.Forget == "", "the checkpoint has %+v", state)
+	}
+}
+
+// An operator can skip an event that fails, and truncate at the last event that has survived.
+func (l *eventLog) commandsAreAccepted(err error) {
+	l.refusal = err
+	l.p.expectf(err == nil || errors.Is(err, edit.ErrNoSequenceNumber), "the operator gets: %v", err)
+}
+
+// An edit that is derived from a checkpoint replaces no later progress.
+func (l *eventLog) editsKeepProgress(readAt int64) {
+	l.p.expectf(l.movedAt <= readAt, "an edit of revision %d replaces the checkpoint of %d", readAt, l.movedAt)
+}
+
+// Positions.
+
+// A stream that has not asked for offsets never gets a position without a sequence number.
+func (l *eventLog) streamsGetSequenceNumbers(at tenure.Position) {
+	l.p.expectf(at.IsZero() || at.HasSequenceNumber() || l.program().Hub, "the stream is opened at %v", at)
+}
+
+// "Latest" is not resolved again once the group has begun, because the events in between would be lost.
+func (l *eventLog) latestIsResolvedOnce(after int64) {
+	lost := find(l.events, func(e *event) bool { return e.isOwed() && e.number <= after })
+	l.p.expectf(l.start.by == nil || lost == nil || l.p.mayForget(l.start, 0), "it starts after %v", lost)
+}
+
+// A run's readers, events and record all have one generation.
+func (l *eventLog) runsHaveOneGeneration(r *run, at tenure.Position) {
+	if r.stamp == nil {
+		r.stamp = new(at.Generation())
+	}
+
+	l.p.expectf(at.Generation() == *r.stamp, "a run uses the generations %q and %q", *r.stamp, at.Generation())
+}
+
+// That is the one in which the event was published, if the bounds had stated it by then.
+func (c *eventCall) eventsHaveTheirGeneration(one delivered) {
+	isStated := !c.p.group.spec.Input.Unnamed || (c.run.namedAt > 0 && one.Value.publishedAt > c.run.namedAt)
+	if got := one.Position.Generation(); c.by.program.Bounds && isStated {
+		c.expectf(got == c.p.log.generationName(), "it has %v in generation %q", one.Value, got)
 	}
 }
 
 // A rewind passes no skipped event after the last one that the ledger still has, because its number may be reused.
 func (l *eventLog) rewindsRepeatSkips() {
 	last := seqset.Last(l.database.applied(l.checkpoint.Position.Generation()))
-	for _, e := range l.events {
-		if l.databaseChanges == 1 && e.number > last && l.covers(e) && e.state == stateSkipped && l.hasSkipRecord(e) {
-			l.world().violatedf(l.p, "the rewind to %v %v passes %v", l.checkpoint.Position, l.ahead, e)
-		}
+	passed := find(l.events, func(e *event) bool {
+		return e.number > last && l.covers(e) && e.state == stateSkipped && l.hasSkipRecord(e)
+	})
+
+	if l.restores == 1 {
+		l.p.expectf(passed == nil, "the rewind to %v %v passes %v", l.checkpoint.Position, l.ahead, passed)
 	}
 }
 
 // Only events that were never handled count as expired.
-func (c *consumers) handledEventsDoNotExpire(m *member, expired float64) {
-	mayReport := func(p *partition) bool { return p.log.mayReportExpiry }
-	if expired > 0 && !slices.ContainsFunc(c.g.partitions, mayReport) {
-		c.g.w.violatedf(nil, "%v counts %v", m, expired)
+func (m *member) handledEventsDoNotExpire(expired float64) {
+	if !slices.ContainsFunc(m.group.partitions, func(p *partition) bool { return p.log.mayReportExpiry }) {
+		m.expectf(expired == 0, "it counts %v", expired)
+	}
+}
+
+// An owner asks for the bounds every 30 s, unless its reader can tell all that they would.
+func (l *eventLog) boundsAreWatched() {
+	if w, in := l.world(), l.p.owner.program; in.Bounds && !in.Hub {
+		l.p.expectf(w.within(35*time.Second, l.currentRun(), l.askedAt > w.now()-tick), "the last call was at %v", l.askedAt)
 	}
 }
 
 // A reader that returns nothing although there are later events is replaced after a minute, or two if the one before it
-// was blocked too. The bounds show that within 30 s.
+// was blocked too. The bounds show that within a minute.
 func (l *eventLog) blockedReadersAreReplaced() {
-	w, r := l.world(), l.currentRun()
-	isBehind := r.reader != nil && r.reader.isWaiting && r.reader.after < l.next-1
-	if w.persists(r.reader, time.Duration(r.drops)*time.Minute+35*time.Second, isBehind && r.generation == l.generation) {
-		w.violatedf(l.p, "the reader of %v stays at %d", l.p.owner, r.reader.after)
+	if r := l.currentRun(); r.reader.isWaiting && r.reader.after < l.next-1 && r.generation == l.generation {
+		limit := time.Duration(r.drops+1)*time.Minute + 5*time.Second
+		l.p.expectf(l.world().within(limit, r.reader, false), "its reader stays at %d", r.reader.after)
 	}
 }
 
-// A stream that breaks the order of its numbers pauses its partition. The other rules show that it repeats no event.
-func (l *eventLog) disorderPauses() {
-	w, r := l.world(), l.currentRun()
-	if w.persists(r, 5*time.Second, r.disorderedAt > l.pausedAt && !l.mayBeRestarting() && !l.isBlockedByLostEvent()) {
-		w.violatedf(l.p, "%v goes on", l.p.owner)
+// An owner pauses its partition if it was given a page that breaks the order, or bounds that end before its position.
+func (l *eventLog) brokenStreamsPause() {
+	if l.evidence.by != nil {
+		isDone := l.p.isPaused() || l.p.mayForget(l.evidence, 0)
+		l.p.expectf(l.world().within(10*time.Second, l.evidence, isDone), "it is not paused")
 	}
 }
 
-// A partition pauses within 30 s if its bounds end before what its owner has read, checkpointed or applied.
-func (l *eventLog) truncationsPause() {
-	if w := l.world(); w.persists(l.currentRun(), 35*time.Second, l.isTruncationVisible()) {
-		w.violatedf(l.p, "the stream ends at %d, and %v is at %d", l.next-1, l.p.owner, l.highestKnown())
-	}
-}
-
-// maxReopenDelay is how long a partition may have no reader after an outage of the broker.
-const maxReopenDelay = 10 * time.Second
-
-// An idle owner that polls notices that sooner, because it checks the bounds after each poll that finds nothing.
-func (l *eventLog) idlePollsCheckBounds() {
-	w, r := l.world(), l.currentRun()
-	isIdle := !l.p.owner.program.Blocks && r.drops == 0 && len(r.calls)+len(r.failing) == 0 && r.calledAt < w.now()-tick
-
-	// After an event that cannot be decoded, the owner does not poll until that is due again.
-	isIdle = isIdle && (r.undecodableAt == 0 || r.undecodableAt < w.now()-maxBackoff)
-	isDue := isIdle && l.isTruncationVisible() && count(l.events, (*event).isOwed) == 0
-	hasReader := !w.hasFaultSince(l.p.owner.process.machine, w.now()-maxReopenDelay)
-	if w.persists(r, 5*pollInterval, isDue && hasReader) {
-		w.violatedf(l.p, "the stream ends at %d, and %v is at %d", l.next-1, l.p.owner, l.highestKnown())
-	}
-}
-
-func (l *eventLog) isTruncationVisible() bool {
-	return l.truncatedAt > 0 && l.p.owner.program.Bounds && l.highestKnown() >= l.next && !l.mayBeRestarting()
-}
-
-// highestKnown returns the highest number of the current generation that the owner has read, or finds stored.
-func (l *eventLog) highestKnown() int64 {
-	highest := int64(-1)
-	if r := l.currentRun(); r.generation == l.generation {
-		highest = r.highestRead
-	}
-
-	if !l.isCurrent(l.checkpoint.Position) {
-		return highest
-	}
-
-	for _, c := range l.database.commits {
-		if c.generation == l.generationName() {
-			highest = max(highest, c.numbers.To)
-		}
-	}
-
-	return max(highest, l.checkpoint.Position.SequenceNumber())
-}
-
-// A consumer pauses a partition only if its stream was truncated or has broken the order, or after a reset in an
-// earlier generation.
+// It does so for no other reason, except a reset in an earlier generation.
 func (l *eventLog) pausesHaveCause(pause groups.Control) {
 	hasCause := l.truncatedAt > 0
 	if pause.Survived == "" {
 		hasCause = l.wasDisordered || (l.generation > 0 && len(l.p.takenAway) > 0)
 	}
 
-	if !hasCause {
-		l.world().violatedf(l.p, "it is paused: %s", pause.Reason)
-	}
+	l.p.expectf(hasCause, "it is paused: %s", pause.Reason)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,7 +17,8 @@ import (
 // The rules for all groups of members.
 
 func (g *group) checkPeriodically() {
-	if g.spec.Kind == kindCallers || g.w.phase == phaseClosed {
+	g.runsEnd()
+	if !g.hasOnlyMembers() || g.w.phase == phaseClosed {
 		return
 	}
 
@@ -28,12 +30,14 @@ func (g *group) checkPeriodically() {
 		m.readinessOutlastsFailures()
 	}
 
-	// The remaining rules have time limits, which hold only while etcd and the network work.
-	if !g.w.reachesEtcd(g.w.now()) {
-		return
+	if g.w.isQuiet() {
+		g.checkDeadlines()
 	}
+}
 
+func (g *group) checkDeadlines() {
 	g.plansAreFair()
+	g.podsAreBalanced()
 	g.checksDrainAtMostHalf()
 
 	for _, p := range g.partitions {
@@ -42,9 +46,12 @@ func (g *group) checkPeriodically() {
 		p.hungCallsLosePartition()
 	}
 
-	for _, m := range filter(g.members, (*member).isPresent) {
-		m.brokenMachinesAreDrained()
-		m.healthFollowsChecks()
+	for _, m := range g.members {
+		m.gracesEnd()
+		if m.isPresent() && m.options.Check != nil {
+			m.brokenMachinesAreDrained()
+			m.healthFollowsChecks()
+		}
 	}
 }
 
@@ -52,94 +59,107 @@ func (g *group) checkPeriodically() {
 
 // No call starts once the lease can no longer be trusted, even if no timer has fired yet, as after a suspension.
 func (c *call) noCallStartsWithoutTrust() {
-	w, p := c.world(), c.by.process
-	if isClosed(c.ctx.Done()) || p.isDead() || p.resumed != nil {
+	if p := c.by.process; isClosed(c.ctx.Done()) || p.isDead() || p.resumed != nil {
 		return
 	}
 
+	isTakenOver := c.token < c.p.token && c.p.owner != nil && c.p.owner != c.by
+	c.expectf(!isTakenOver || c.by.mayBeUnaware(), "it starts although the owner is %v", c.p.owner)
+
 	// Err reads the clock, which the member should have done itself.
-	isTakenOver := c.token < c.p.token && c.p.owner != nil && c.p.owner != c.by && !p.unaware.overlap(w.now(), w.now())
-	if isTakenOver || (c.ctx.Err() != nil && !isTimeout(context.Cause(c.ctx))) {
-		w.violatedf(c.p, "%v starts a call, although the owner is %v and its context has %v", c.by, c.p.owner, c.ctx.Err())
-	}
+	c.expectf(c.ctx.Err() == nil || isTimeout(context.Cause(c.ctx)), "it starts after trust has ended")
 }
 
-// The context of each call is canceled before another member owns the partition, unless its process cannot know.
+// The context of each call is canceled before another member owns the partition.
 func (p *partition) callsEndBeforeTakeover() {
 	w := p.group.w
 	for _, c := range p.calls {
-		former := c.by.process
-		isExcused := former.isDead() || former.unaware.overlap(w.now(), w.now()) || former.suspended.overlap(c.began, w.now())
-		if c.by.process.name != p.owner.process.name && c.token < p.token && !isClosed(c.ctx.Done()) && !isExcused {
-			w.violatedf(p, "%v owns it while a call of %v runs", p.owner, c.by)
+		if former := c.by.process; former.name != p.owner.process.name && c.token < p.token && !former.isDead() {
+			wasSuspended := former.suspended.overlap(c.began, w.now())
+			c.expectf(isClosed(c.ctx.Done()) || c.by.mayBeUnaware() || w.excuses(limitSuspension, wasSuspended),
+				"it runs although the owner is %v", p.owner)
 		}
 	}
 }
 
 // An owner cancels its calls within a second if an operator takes the partition away with --force.
 func (p *partition) ownersNoticeForce(revision int64) {
-	w := p.group.w
-	for _, c := range p.calls {
-		if c.token <= revision && !isClosed(c.ctx.Done()) && !c.by.process.isDead() && w.reachesEtcd(w.now()-aftermath) {
-			w.violatedf(p, "a call of %v goes on", c.by)
-		}
+	goesOn := func(c *call) bool { return c.token <= revision && !isClosed(c.ctx.Done()) && !c.by.process.isDead() }
+	if w := p.group.w; w.reachesEtcd(w.now() - aftermath) {
+		p.expectf(!slices.ContainsFunc(p.calls, goesOn), "one of these goes on: %v", p.calls)
 	}
 }
 
 // Neither a rebalance nor a shutdown cancels a call. Only a timeout does, or the loss of the partition. The stall
 // limit of another call does only if that call ignores it.
 func (c *call) callsAreNotInterrupted() {
-	w, cause := c.world(), context.Cause(c.ctx)
-	mayBeLost := c.p.mayForget(outcome{c.by.process, c.began - aftermath}, w.now()-c.began+aftermath)
-	isAborted := c.p.abortedAt >= c.began
-	isOwnTimeout := errors.Is(cause, balancer.ErrDrainTimeout) || (isTimeout(cause) && (c.hasStalled() || isAborted))
-	if cause != nil && !isOwnTimeout && !mayBeLost {
-		w.violatedf(c.p, "a call of %v is canceled: %v", c.by, cause)
-	}
+	cause, since := context.Cause(c.ctx), c.began-aftermath
+	isStalled := isTimeout(cause) && (c.hasStalled() || c.p.abortedAt >= c.began)
+	isInOrder := cause == nil || isStalled || errors.Is(cause, balancer.ErrDrainTimeout)
+
+	c.expectf(isInOrder || c.p.mayForget(outcome{c.by.process, since}, c.world().now()-since), "it ends with: %v", cause)
 }
 
-// A partition has a working owner again within the TTL and a second, once members have stopped coming and going.
+// A partition has a working owner again within the TTL and a second.
 func (p *partition) partitionsAreOwned() {
-	w := p.group.w
-	isOrphaned := p.owner == nil || p.owner.process.isDead()
-	isDue := isOrphaned && p.hasTaker() && w.changedAt < w.now()-tick && !p.isAwaited()
-	if w.persists(p, w.leaseTTL()+time.Second, isDue) {
-		w.violatedf(p, "it has no owner: %v", p.group)
+	if w := p.group.w; p.hasTaker() {
+		isOwned := p.owner != nil && !p.owner.process.isDead() && !p.owner.isHung
+		isDone := isOwned || p.isAwaited() || (p.lastOwner == nil && p.group.awaitsNewcomers())
+		p.expectf(w.within(w.leaseTTL()+time.Second, p, isDone), "it has no owner: %v", p.group)
 	}
 }
 
 // In a planned move, the next owner claims a partition within 100 ms of its release, if etcd is near.
 func (p *partition) handoversAreFast(h *handover) {
 	w := p.group.w
-	isQuiet := w.reachesEtcd(h.releasedAt-aftermath) && w.options.Latency == 0 && !h.to.process.hasBlockedLog
-	isWanted := slices.Contains(p.group.assigned[h.to.process.name], p.id) && h.to.isLive() && !h.to.hasFailed
-	if h.took > 100*time.Millisecond && p.handover == h && isQuiet && isWanted && !h.wasAwaited {
-		w.violatedf(p, "%v has not claimed it for %v", h.to, h.took)
+	isNear := w.reachesEtcd(h.releasedAt-aftermath) && w.options.Latency == 0 && !h.to.process.hasBlockedLog
+	if !isNear || p.handover != h || !h.to.isAssigned(p) || !h.to.isLive() {
+		return
+	}
+
+	// If an assignment is written between a newcomer's first read and its watch, etcd delivers it only when it next
+	// catches up with such watches, which it does every 100 ms.
+	isJoining := h.releasedAt-h.to.joinedAt < 50*time.Millisecond
+	p.expectf(h.took <= 100*time.Millisecond || h.wasAwaited || w.excuses(limitRestart, h.to.hasFailed) ||
+		w.excuses(limitOtherChange, isJoining), "%v has not claimed it for %v", h.to, h.took)
+}
+
+// A member is not assigned a partition that the group had before it joined, and that its source has never listed.
+func (m *member) unlistedPartitionsAreNotAssigned(id string) {
+	if m.isPresent() && m.group.spec.Kind != kindJob && strings.Contains(m.groupsList, strconv.Quote(id)) {
+		m.expectf(m.everListed[id], "it is assigned %s", id)
 	}
 }
 
-// isAwaited reports whether the partition's member cannot claim it yet: a call hangs, or a restart is being delayed.
-func (p *partition) isAwaited() bool {
-	if p.part != nil && p.part.wasResetRightAway() {
-		return true
-	}
-
-	isFailing := p.condition().Count > 0 && p.group.named(p.condition().OwnerID).isLive()
-	return isFailing || slices.ContainsFunc(p.calls, func(c *call) bool { return !c.by.process.isDead() })
+// No call belongs to a claim that came after the pause of its partition, or to a partition that was never listed.
+func (c *call) barredPartitionsDoNotStart() {
+	c.expectf(!c.p.isPaused() || c.token < c.p.pauseRevision, "it was claimed after the pause")
+	c.expectf(c.by.everListed[c.p.id] || c.p.part != nil, "its source has never listed it")
 }
 
-// A member never claims a partition that its source does not list.
-func (p *partition) unlistedPartitionsAreNotClaimed() {
-	if p.group.spec.Partitions > 1 && !p.owner.lists(p) {
-		p.group.w.violatedf(p, "%v owns it", p.owner)
-	}
-}
-
-// A call that has stalled and ignores its context does not keep its partition from another member.
+// A call that ignores the end of its context does not keep its partition from another member.
 func (p *partition) hungCallsLosePartition() {
-	isHung := slices.ContainsFunc(p.calls, func(c *call) bool { return p.isOwnedBy(c.by) && c.hasStalled() })
-	if w := p.group.w; w.persists(p, stallGrace+10*time.Second+w.drainTimeout(), isHung && p.hasTaker()) {
-		w.violatedf(p, "%v keeps it: %v", p.owner, p.group)
+	for _, c := range p.calls {
+		if isClosed(c.ctx.Done()) && c.slack != never && c.by.isPresent() && p.hasTaker() {
+			isDone := (!c.by.isAssigned(p) && p.owner != c.by) || p.group.awaitsNewcomers()
+			c.expectf(c.world().within(stallGrace+10*time.Second, c, isDone), "it keeps the partition: %v", p.group)
+		}
+	}
+}
+
+// A reservation lasts for the grace after the member's lease has ended, to within a third of the TTL.
+func (m *member) gracesLast() {
+	w := m.process.w
+	if m.hasLeft() && w.reachesEtcd(m.leftAt-w.drainTimeout()-aftermath) {
+		m.expectf(w.now()-m.leftAt >= m.options.Grace-w.leaseTTL()/3-tick, "it left at %v", m.leftAt)
+	}
+}
+
+// It ends within the TTL and the grace.
+func (m *member) gracesEnd() {
+	if w := m.process.w; m.options.Grace > 0 && m.hasLeft() {
+		hasEnded := m.group.records["grace/"+m.process.name] == ""
+		m.expectf(w.within(w.leaseTTL()+m.options.Grace+tick, m, hasEnded), "it left at %v", m.leftAt)
 	}
 }
 
@@ -148,47 +168,44 @@ func (p *partition) hungCallsLosePartition() {
 // A partition moves only if members, controls, etcd or checks give a reason. So errors of handlers move nothing, and
 // neither does an outage that reaches all members' checks within 15 s.
 func (p *partition) movesHaveCause(from string) {
-	w := p.group.w
-	if w.isSettled() && !slices.ContainsFunc(w.groups, func(g *group) bool { return !g.balancesByCount() }) {
-		w.violatedf(p, "it is taken from %s: %v", from, p.group)
+	if w := p.group.w; count(w.groups, (*group).balancesByCount) == len(w.groups) {
+		p.expectf(!w.isSettled(), "it is taken from %s: %v", from, p.group)
 	}
 }
 
 // The planner does not keep changing its mind while its input stays the same.
 func (g *group) plansDoNotFlap() {
-	if len(g.w.groups) == 1 && g.spec.Kind != kindJob && !g.spec.Program.Dense && g.reassigned > 3*len(g.stated)+4 {
-		g.w.violatedf(nil, "%d assignments have changed: %v", g.reassigned, g)
+	if len(g.w.groups) == 1 && g.balancesByCount() {
+		g.expectf(g.reassigned <= 3*len(g.stated)+4, "%d assignments have changed", g.reassigned)
 	}
 }
 
 // In a fleet that has settled, no move between two healthy members would bring their shares closer to their weights.
 // That holds within a second of a member's recovery.
 func (g *group) plansAreFair() {
-	if g.w.now() < g.w.unsettledUntil || !g.balancesByCount() || !g.isUnconstrained() {
+	if !g.isFreeToBalance() {
 		return
 	}
 
 	members := filter(g.members, (*member).accepts)
 	for _, from := range members {
 		for _, to := range members {
-			isUnfair := to.hasRoom() && (to.share()+1)*from.options.Weight <= (from.share()-1)*to.options.Weight
-			if g.w.persists([2]*member{from, to}, tick, isUnfair) {
-				g.w.violatedf(nil, "%v should have more than that of %v: %v", to, from, g)
-			}
+			isFair := (to.share()+1)*from.options.Weight > (from.share()-1)*to.options.Weight
+			isDone := isFair || !slices.ContainsFunc(filter(g.partitions, from.isAssigned), to.couldTake)
+			g.expectf(g.w.within(tick, [2]*member{from, to}, isDone), "%v should get one from %v", to, from)
 		}
 	}
 }
 
-// Summed over all streams, the shares of equal pods differ by at most one, unless a watch has dropped events.
-func (w *world) podsAreBalanced() {
+// Summed over all streams, the shares of equal pods differ by at most one.
+func (g *group) podsAreBalanced() {
+	w := g.w
 	isUniform := func(g *group) bool {
-		return g.balancesByCount() && g.isUnconstrained() && g.spec.Without == nil &&
-			count(g.members, (*member).accepts) == len(w.liveProcesses())
+		return g.isFreeToBalance() && g.hasEqualLists() && count(g.members, (*member).accepts) == len(w.liveProcesses())
 	}
 
-	areEqual := w.options.Weights == nil && w.options.Capacities == nil
-	dropsEvents := slices.ContainsFunc(w.scenario.Steps, func(s step) bool { return s.How == "watches" })
-	if !w.isSettled() || !areEqual || dropsEvents || count(w.groups, isUniform) < len(w.groups) {
+	areEqual := w.options.Weights == nil && w.options.Capacities == nil && len(w.liveProcesses()) > 0
+	if g.index > 0 || !w.isSettled() || !areEqual || count(w.groups, isUniform) < len(w.groups) {
 		return
 	}
 
@@ -197,20 +214,10 @@ func (w *world) podsAreBalanced() {
 		totals = append(totals, p.share())
 	}
 
-	if w.persists(w, 10*time.Second, len(totals) > 0 && slices.Max(totals)-slices.Min(totals) > 1) {
-		w.violatedf(nil, "the pods have %v partitions", totals)
-	}
+	g.expectf(w.within(10*time.Second, g, slices.Max(totals)-slices.Min(totals) <= 1), "the pods have %v", totals)
 }
 
-func (p *process) share() (n int) {
-	for _, m := range p.members {
-		n += m.share()
-	}
-
-	return n
-}
-
-// A pause, a drain and a pin take effect within the drain timeout.
+// A pause, a drain, a pin and a shorter list take effect within the drain timeout.
 func (p *partition) controlsAreObeyed() {
 	g, w := p.group, p.group.w
 	if !p.isOwnedBy(p.owner) {
@@ -218,10 +225,10 @@ func (p *partition) controlsAreObeyed() {
 	}
 
 	pinned := g.named(decode[groups.Control](g.records["control/pin/"+p.id]).OwnerID)
-	isPinnedElsewhere := pinned != nil && pinned != p.owner && pinned.couldTake(p) && w.options.Grace == 0
-	mustLeave := p.isPaused() || g.hasControl(groups.Drain, p.owner.process.name) || isPinnedElsewhere
-	if w.persists([2]any{p, p.owner}, w.drainTimeout()+5*time.Second, mustLeave) {
-		w.violatedf(p, "%v keeps it: %v", p.owner, g)
+	isPinnedElsewhere := pinned != nil && pinned != p.owner && pinned.couldTake(p)
+	if p.isPaused() || g.hasControl(groups.Drain, p.owner.process.name) || isPinnedElsewhere || !p.owner.lists(p) {
+		mayWait := isPinnedElsewhere && g.awaitsNewcomers()
+		p.expectf(w.within(w.drainTimeout()+5*time.Second, [2]any{p, p.owner}, mayWait), "%v keeps it: %v", p.owner, g)
 	}
 }
 
@@ -232,137 +239,103 @@ const timeToRecover = 71 * time.Second
 
 // A member calls its check before it joins, so that a broken newcomer gets nothing.
 func (m *member) membersCheckBeforeJoining() {
-	if m.options.Check != nil && m.checks == 0 {
-		m.process.w.violatedf(nil, "%v has joined", m)
+	if m.options.Check != nil {
+		m.expectf(m.checks > 0, "it has joined")
 	}
 }
 
 // A check is never called concurrently, even if it ignores its context.
 func (m *member) checksDoNotOverlap() {
-	if m.checksRunning > 0 {
-		m.process.w.violatedf(nil, "the check of %v is still running", m)
-	}
+	m.expectf(m.checksRunning == 0, "its check is still running")
 }
 
-// A member is unhealthy for a minute after a failed check, and healthy 70 s after its last fault and its join.
+// A member is unhealthy for a minute after a failed check, and healthy 70 s after its last fault.
 func (m *member) healthFollowsChecks() {
-	w := m.process.w
-	hasJustFailed := m.checkFailedAt > 0 && w.now() < m.checkFailedAt+time.Minute
-	since := w.now() - timeToRecover
-	hasRecovered := m.joinedAt < since && !w.hasFaultSince(m.process.machine, since) && w.reachesEtcd(since)
+	w, isHealthy := m.process.w, m.health() == groups.Healthy
+	if m.checkFailedAt > 0 && w.now() < m.checkFailedAt+time.Minute {
+		m.expectf(w.within(7*time.Second, m, !isHealthy), "it is healthy after a failure at %v", m.checkFailedAt)
+	}
 
-	isHealthy := m.health() == groups.Healthy
-	if w.persists(m, 7*time.Second, isHealthy && hasJustFailed) || w.persists(m, tick, !isHealthy && hasRecovered) {
-		w.violatedf(nil, "%v is %q, and its check last failed at %v", m, m.health(), m.checkFailedAt)
+	if !m.isBroken() {
+		m.expectf(w.within(timeToRecover+tick, m, isHealthy), "it is still %s", m.health())
 	}
 }
 
-// If at least half of the members are healthy, one whose check fails has nothing assigned within 45 s.
+// If at least half of the members are healthy, one whose check fails has no partition within 45 s.
 func (m *member) brokenMachinesAreDrained() {
-	g, w := m.group, m.process.w
+	g := m.group
 	eligible := filter(g.members, (*member).isEligible)
 	isMinority := 2*count(eligible, (*member).accepts) >= len(eligible) && len(eligible) > 0
 	isStable := len(g.stated) == count(g.members, (*member).isPresent)
 
-	isDue := m.options.Check != nil && m.isBroken() && isMinority && isStable && len(g.keys("control/pin/")) == 0
-	if w.persists(m, 45*time.Second, isDue && m.share() > 0) {
-		w.violatedf(nil, "%v keeps its share: %v", m, g)
+	if m.isBroken() && isMinority && isStable && !g.hasPins() {
+		m.expectf(g.w.within(45*time.Second, m, m.share()+len(m.owned()) == 0), "it keeps its share: %v", g)
 	}
 }
 
 // Checks take all partitions from at most half of the members. So a broken majority keeps its share.
 func (g *group) checksDrainAtMostHalf() {
-	w, members := g.w, filter(g.members, (*member).isEligible)
-	isPlain := w.now() > w.unsettledUntil && g.balancesByCount() && g.isUnconstrained() && w.options.Weights == nil &&
-		len(g.keys("control/pause/")) == 0
+	members := filter(g.members, (*member).isEligible)
+	areEqual := len(members) == len(g.stated) && g.w.options.Weights == nil && g.hasEqualLists()
 
 	// Members that are merely unsteady keep what they have, which may be nothing.
 	drained := count(members, func(m *member) bool { return m.share() == 0 && m.health() == groups.Failing })
-
-	// A cordoned member keeps its partitions too, so the others cannot get those.
-	available := len(g.partitions)
-	for _, m := range g.members {
-		if m.isLive() && !m.isEligible() {
-			available -= m.share()
-		}
-	}
-
-	if w.persists(g, 5*time.Second, isPlain && available >= len(members) && drained > len(members)/2) {
-		w.violatedf(nil, "%d have nothing: %v", drained, g)
+	if drained > 0 && g.isFreeToBalance() && areEqual && count(g.partitions, (*partition).isWanted) >= len(members) {
+		g.expectf(g.w.within(5*time.Second, g, drained <= len(members)/2), "%d have nothing", drained)
 	}
 }
 
 // A check's error is in no record but its member's.
 func (g *group) checkErrorsStayPrivate(key, value string) {
-	if strings.Contains(value, errCheck.Error()) && !strings.HasPrefix(key, "member/") {
-		g.w.violatedf(nil, "%s is %s", key, value)
+	if strings.Contains(value, errCheck.Error()) {
+		g.expectf(strings.HasPrefix(key, "member/"), "%s is %s", key, value)
 	}
 }
 
-// Readiness.
+// Probes.
 
-// A member with partitions is ready only after a success or with an excuse, so that a bad release stops at its first
-// pod. The excuse of a plain handler is 5 s without a failure. A consumer needs one in all its partitions at once.
+// A member with partitions is ready only after a success, so that a bad release stops at its first pod. For a plain
+// handler, 5 s without a failure count too, and for a consumer, having nothing to do in all its partitions.
 func (m *member) failingMembersAreNotReady() {
-	w := m.process.w
-	kept := filter(m.owned(), func(p *partition) bool { return slices.Contains(m.group.assigned[m.process.name], p.id) })
+	w, kept := m.process.w, filter(m.owned(), m.isAssigned)
 
 	switch m.group.spec.Kind {
 	case kindPlain:
 		isQuiet := func(p *partition) bool { return cmp.Or(p.failedAt, w.now())-p.claimedAt >= 3*time.Second }
 		m.mayHaveWorked = m.mayHaveWorked || slices.ContainsFunc(m.owned(), isQuiet)
 	case kindConsumer:
-		m.mayHaveWorked = m.mayHaveWorked || (len(kept) > 0 && count(kept, (*partition).lacksExcuse) == 0)
+		m.mayHaveWorked = m.mayHaveWorked || (len(kept) > 0 && count(kept, (*partition).needsSuccess) == 0)
 	default:
 		isDelayed := func(p *partition) bool { return p.part.due > p.claimedAt || !p.condition().RetryAt.IsZero() }
 		m.mayHaveWorked = m.mayHaveWorked || slices.ContainsFunc(m.owned(), isDelayed)
 	}
 
-	// If another client has taken a partition, its handler may still be running, which the model does not see.
-	m.mayHaveWorked = m.mayHaveWorked || m.process.unaware.overlap(w.now(), w.now())
-
-	if w.persists(m, 2*time.Second, !m.mayHaveWorked && len(kept) > 0 && m.runner.Ready() == nil) {
-		w.violatedf(kept[0], "%v is ready", m)
+	m.mayHaveWorked = m.mayHaveWorked || m.mayBeUnaware()
+	if !m.mayHaveWorked && len(kept) > 0 {
+		m.expectf(w.within(2*time.Second, m, m.runner.Ready() != nil), "it is ready")
 	}
 }
 
 // Failures never make a consumer unready, once a call has succeeded. Only etcd and a shutdown do.
 func (m *member) readinessOutlastsFailures() {
-	if w := m.process.w; w.persists(m, tick, m.hasSucceeded && m.lacksProof()) {
-		w.violatedf(nil, "%v: %v", m, m.runner.Ready())
+	if m.hasSucceeded {
+		m.expectf(m.process.w.within(tick, m, !m.lacksProof()), "it is unready because of its handlers")
 	}
-}
-
-// lacksProof reports whether the member is unready because of its handlers.
-func (m *member) lacksProof() bool {
-	err := m.runner.Ready()
-	return err != nil && strings.Contains(err.Error(), "no handler has proved healthy")
-}
-
-// A process is not alive while a call is still running a minute after its run was aborted.
-func (c *call) hungCallsFailLiveness() {
-	p, w := c.by.process, c.world()
-	limit := c.by.options.StallLimit
-	took := w.now() - c.began - c.slack
-	isHung := limit > 0 && took > limit+stallGrace+time.Minute+tick && c.by.group.spec.Kind != kindPlain
-	if isHung && c.by.isLive() && !p.suspended.overlap(c.began, w.now()) && c.by.alive() == nil {
-		w.violatedf(c.p, "%v is alive", c.by)
-	}
-}
-
-// alive returns the result of a liveness probe.
-func (m *member) alive() (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-
-	m.process.w.unlocked(func() { err = m.runner.Alive(ctx) })
-	return err
 }
 
 // A member is not ready before its check has passed.
 func (m *member) readinessNeedsCheck() {
-	if m.options.Check != nil && !m.checkHasPassed && m.group.spec.Kind != kindJob && m.runner.Ready() == nil {
-		m.process.w.violatedf(nil, "%v is ready", m)
+	if m.options.Check != nil && !m.checkHasPassed && m.group.spec.Kind != kindJob {
+		m.expectf(m.runner.Ready() != nil, "it is ready")
+	}
+}
+
+// A process is not alive while a call is still running a minute after its run was aborted.
+func (c *call) hungCallsFailLiveness() {
+	w, limit := c.world(), c.by.options.StallLimit
+	isHung := limit > 0 && w.now()-c.began-c.slack > limit+stallGrace+time.Minute+tick
+	if isHung && c.by.isLive() && !c.by.process.suspended.overlap(c.began, w.now()) {
+		c.expectf(c.by.alive() != nil, "its process is alive")
 	}
 }
 
@@ -374,111 +347,54 @@ const patience = 4 * time.Minute
 
 // Each partition does all its work, except what a lasting fault of an event or a part prevents.
 func (g *group) groupsCatchUp() {
-	for _, p := range g.partitions {
-		remaining := func() int {
-			n, _ := g.work.remaining(p)
-			return n
-		}
+	for _, p := range filter(g.partitions, (*partition).isListed) {
+		for before := p.remaining(); before > 0; before = p.remaining() {
+			hasMoved := func() bool { return p.remaining() != before || p.waitsForOthers() }
+			isInTime := g.w.eventually(patience, hasMoved) || g.w.excuses(limitTurns, g.w.eventually(p.turns(), hasMoved))
 
-		for before := remaining(); before > 0; before = remaining() {
-			hasMoved := func() bool { return remaining() != before || g.makesWayFor(p) }
-			if !g.w.eventually(patience, hasMoved) && !g.w.eventually(p.timeToSplit(), hasMoved) {
-				g.w.violatedf(p, "%d events or steps remain: %v", before, g)
-			}
-
+			p.expectf(isInTime, "%d units of work remain: %v", before, g)
 			g.w.sleep(tick)
 		}
 	}
 }
 
-// timeToSplit returns how long a good event may need to get out of a failing batch, if the retries of other keys run
-// into the stall limit. The batch fails three times as a whole, is halved up to four times, and waits for its turn each
-// time.
-func (p *partition) timeToSplit() time.Duration {
-	if p.log == nil || p.log.program().batchSize() == 1 {
-		return 0
-	}
-
-	others := max(0, len(p.log.currentRun().failing)-1)
-	return 7 * time.Duration(others) * p.group.w.options.StallLimit.get()
-}
-
-// makesWayFor reports whether a part of a job is waiting for others, which are being worked on, or an event for first
-// calls that are slow to fail.
-func (g *group) makesWayFor(p *partition) bool {
-	if p.log != nil {
-		isSlow := func(c *eventCall) bool { return !c.isRetry && c.fault != nil }
-		r := p.log.currentRun()
-
-		// After a recreation, the events that were read before are handled first.
-		handlesLostEvents := r.generation != p.log.generation && r.succeededAt > g.w.now()-2*tick
-		return handlesLostEvents || slices.ContainsFunc(r.calls, isSlow)
-	}
-
-	isWorking := func(other *partition) bool { return len(other.calls) > 0 && other.calls[0].fault == nil }
-	return g.spec.Kind == kindJob && len(p.calls) == 0 && slices.ContainsFunc(g.partitions, isWorking)
-}
-
-func (p *partition) isStuck() bool {
-	_, isStuck := p.group.work.remaining(p)
-	return isStuck
-}
-
-// Each working member becomes ready. A partition that is stuck prevents that only if it was not blocked before.
+// Each working member becomes ready.
 func (g *group) membersBecomeReady() {
 	for _, m := range g.liveMembers() {
-		isExcused := func() bool {
-			return !m.isLive() || m.isBroken() || slices.ContainsFunc(m.owned(), (*partition).blocksRollout)
-		}
-
-		if !g.w.eventually(patience, func() bool { return m.runner.Ready() == nil || isExcused() }) {
-			g.w.violatedf(g.partitions[0], "%v: %v: %v", m, m.runner.Ready(), g)
-		}
+		isDone := func() bool { return !m.isLive() || m.isBroken() || m.runner.Ready() == nil || m.mayBlockRollout() }
+		m.expectf(g.w.eventually(patience, isDone), "%v: %v", m.runner.Ready(), g)
 	}
-}
-
-func (p *partition) blocksRollout() bool {
-	isStillBlocked := p.log != nil && p.log.wasBlocked && p.log.checkpoint.State.Blocked
-
-	// An event on which a Loop always fails is no excuse.
-	failsLoop := p.log != nil && slices.ContainsFunc(p.log.events, p.log.failsLoop)
-	return p.isStuck() && (!isStillBlocked || failsLoop)
 }
 
 // No error fails a liveness probe, and a hung call no longer does once it has returned.
 func (g *group) membersStayAlive() {
 	for _, m := range g.liveMembers() {
-		if err := m.alive(); err != nil && m.isLive() && !m.hasCall() {
-			g.w.violatedf(nil, "%v: %v", m, err)
-		}
+		err := m.alive()
+		m.expectf(err == nil || !m.isLive() || m.hasCall(), "%v", err)
 	}
 }
 
 // A partition that works again stops reporting a failure.
 func (g *group) failuresAreCleared() {
 	for _, p := range g.partitions {
-		if !g.w.eventually(patience, func() bool { return g.records["report/failure/"+p.id] == "" || p.isStuck() }) {
-			g.w.violatedf(p, "it still reports %s", g.records["report/failure/"+p.id])
-		}
+		isCleared := g.w.eventually(patience, func() bool { return !p.isReported() || p.isStuck() })
+		p.expectf(isCleared, "it still reports %+v", p.condition())
 	}
 }
 
-// A group without work and without failures stops writing to etcd.
+// A group without work and without failures stops writing to etcd. The load is measured over five minutes.
 func (g *group) idleGroupsWriteNothing() {
-	const rest = 65 * time.Second
-	isIdle := func() bool { return g.w.now()-g.writtenAt > rest }
-
-	// The load of a partition is measured over five minutes.
-	if !slices.ContainsFunc(g.partitions, (*partition).isStuck) && !g.w.eventually(7*time.Minute, isIdle) {
-		g.w.violatedf(nil, "%s is still written: %v", g.written, g)
+	isIdle := func() bool { return g.w.now()-g.writtenAt > 65*time.Second }
+	if g.spec.Kind != kindProcessors && !slices.ContainsFunc(g.partitions, (*partition).isStuck) {
+		g.expectf(g.w.eventually(7*time.Minute, isIdle), "%s is still written", g.written)
 	}
 }
 
 // Shutdown.
 
-// Run returns only if it is asked to.
+// Run returns only if it is asked to, or if another process with its owner ID is running.
 func (m *member) membersKeepRunning(err error) {
-	m.process.w.violatedf(nil, "%v returns %v", m, err)
+	m.expectf(!m.process.isLive() || (errors.Is(err, balancer.ErrOwnerInUse) && m.hasNamesake()), "Run returns %v", err)
 }
 
 // A shutdown takes no longer than the drain timeout and the time to leave, even if etcd does not respond.
@@ -489,8 +405,8 @@ func (m *member) shutdownsAreTimely() {
 		limit = w.drainTimeout() + w.leaseTTL()/2
 	}
 
-	if took := w.now() - p.stoppedAt; !p.isLive() && m.group.spec.Kind != kindCallers && took > limit {
-		w.violatedf(nil, "%v took %v", m, took)
+	if !p.isLive() && m.group.hasOnlyMembers() {
+		m.expectf(w.now()-p.stoppedAt <= limit, "it took %v", w.now()-p.stoppedAt)
 	}
 }
 
@@ -508,10 +424,9 @@ func (m *member) shutdownsSucceed(err error) {
 		for _, part := range joined.Unwrap() {
 			m.shutdownsSucceed(part)
 		}
-	case err == nil, isOfJob, errors.Is(err, balancer.ErrDrainTimeout), errors.Is(err, balancer.ErrOwnerInUse):
-	case hadCall && strings.Contains(err.Error(), "have not returned"):
-	case w.reachesEtcd(w.now()-w.drainTimeout()-aftermath) && m.group.spec.Kind != kindCallers:
-		w.violatedf(nil, "%v returns %v", m, err)
+	case isOfJob, errors.Is(err, balancer.ErrDrainTimeout), errors.Is(err, balancer.ErrOwnerInUse):
+	case w.reachesEtcd(w.now()-w.drainTimeout()-aftermath) && m.group.hasOnlyMembers():
+		m.expectf(err == nil || (hadCall && strings.Contains(err.Error(), "have not returned")), "Run returns %v", err)
 	}
 }
 
@@ -522,22 +437,16 @@ func (g *group) membersStateKind() {
 		want = `{"kind":"job"}`
 	}
 
-	if found := g.records["control/kind"]; found != want {
-		g.w.violatedf(nil, "the group has a member, but its kind is %q instead of %q", found, want)
-	}
+	g.expectf(g.records["control/kind"] == want, "its kind is %q", g.records["control/kind"])
 }
 
 // When all members have left, no record that belongs to one remains.
 func (g *group) noRecordOutlivesItsMember() {
-	left := g.keys("ownership/", "member/", "planner/", "grace/", "report/failure/", "report/lag/")
-	if len(left) > 0 && !g.w.scenario.has("lose leases") {
-		g.w.violatedf(nil, "%v remain", left)
-	}
+	left := g.keys("ownership/", "member/", "planner/", "grace/", "processor/", "report/failure/", "report/lag/")
+	g.expectf(len(left) == 0 || g.w.excuses(limitLostLeases, g.w.scenario.has("lose leases")), "%v remain", left)
 }
 
 // Nothing waits forever.
-func (w *world) runsEnd() {
-	if w.now() > 6*time.Hour {
-		w.violatedf(nil, "the run is still in phase %d", w.phase)
-	}
+func (g *group) runsEnd() {
+	g.expectf(g.w.now() < 6*time.Hour, "the run is still in phase %d", g.w.phase)
 }

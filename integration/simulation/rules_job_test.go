@@ -16,15 +16,13 @@ func (p *part) checkStep(c *call, n int) {
 	p.partDelaysAreKept(c)
 	p.partRetriesBackOff(c)
 	p.partAttemptsAreLimited(c)
-	p.capacityIsKept(c)
-	p.crashingPartsRunAlone(c)
+	c.capacityIsKept()
+	c.crashingPartsRunAlone()
 }
 
 // A step starts only after the one before it has succeeded.
 func (p *part) noStepIsLost(c *call, n int) {
-	if n > len(p.steps) {
-		p.world().violatedf(p.p, "%v gets step %d after %d steps", c.by, n, len(p.steps))
-	}
+	c.expectf(n <= len(p.steps), "it has step %d after %d steps", n, len(p.steps))
 }
 
 // A step is repeated only if a crash, a fault of etcd or an operator came before it had to be stored.
@@ -34,22 +32,20 @@ func (p *part) repeatedStepsHaveExcuse(c *call, n int) {
 		storedWithin = p.world().checkpointInterval()
 	}
 
-	if n < p.cursor && !p.p.mayForget(p.steps[n], storedWithin) {
-		p.world().violatedf(p.p, "%v gets step %d, which succeeded at %v", c.by, n, p.steps[n].at)
+	if n < p.cursor {
+		c.expectf(p.p.mayForget(p.steps[n], storedWithin), "it has step %d, which succeeded at %v", n, p.steps[n].at)
 	}
 }
 
 // A part is recorded as done only after its last step has succeeded. A restore may have undone that since.
 func (p *part) donePartsAreComplete() {
-	if !p.isDone() && p.restoredAt == 0 {
-		p.world().violatedf(p.p, "it is done after %d steps", len(p.steps))
-	}
+	p.p.expectf(p.isDone() || p.restoredAt > 0, "it is done after %d steps", len(p.steps))
 }
 
 // No call comes before the time of a RetryAfter, even in another process.
 func (p *part) partDelaysAreKept(c *call) {
-	if early := p.due - c.began; early > time.Millisecond && !p.p.mayForget(p.delayed, 0) {
-		p.world().violatedf(p.p, "%v gets it %v early", c.by, early)
+	if early := p.due - c.began; p.due > 0 {
+		c.expectf(early <= time.Millisecond || p.p.mayForget(p.delayed, 0), "it is %v early", early)
 	}
 }
 
@@ -62,9 +58,8 @@ func (p *part) partRetriesBackOff(c *call) {
 	}
 
 	delay := min(c.by.program.retryDelay()<<min(len(tries)-1, 10), maxBackoff)
-	if waited := c.began - tries[len(tries)-1].at; waited < delay/2 {
-		p.world().violatedf(p.p, "%v retries it %v after failure %d", c.by, waited, len(tries))
-	}
+	waited := c.began - tries[len(tries)-1].at
+	c.expectf(waited >= delay/2, "it comes %v after failure %d", waited, len(tries))
 }
 
 // A part gets at most MaxAttempts calls without a step in the whole group, and none after a permanent error.
@@ -74,9 +69,7 @@ func (p *part) partAttemptsAreLimited(c *call) {
 	})
 
 	isPermanent := slices.ContainsFunc(attempts, func(t *try) bool { return t.fault.how == failPermanent })
-	if isPermanent || len(attempts) >= c.by.program.maxAttempts() {
-		p.world().violatedf(p.p, "%v gets it after %d attempts", c.by, len(attempts))
-	}
+	c.expectf(!isPermanent && len(attempts) < c.by.program.maxAttempts(), "it follows %d attempts", len(attempts))
 }
 
 // A part fails only after a permanent error or MaxAttempts failures. Transient errors are none. A crash or a fault of
@@ -98,9 +91,9 @@ func (p *part) partsFailOnlyAfterAttempts() {
 
 	failures := count(tries, func(t *try) bool { return t.mayCount })
 	isPermanent := slices.ContainsFunc(tries, func(t *try) bool { return t.fault.is(failPermanent) })
-	if !isPermanent && failures+faults < p.p.group.spec.Program.maxAttempts() {
-		w.violatedf(p.p, "it fails after %d failures: %s", failures, p.finished().Error)
-	}
+	limit := p.p.group.spec.Program.maxAttempts()
+	p.p.expectf(isPermanent || failures >= limit || w.excuses(limitPartCrash, failures+faults >= limit),
+		"it fails after %d failures: %s", failures, p.finished().Error)
 }
 
 // running returns the member's calls that count toward its capacity.
@@ -113,31 +106,29 @@ func (m *member) running() (all []*call) {
 }
 
 // A process works on at most Capacity parts at a time.
-func (p *part) capacityIsKept(c *call) {
-	if n := len(c.by.running()); n > c.by.options.Capacity {
-		p.world().violatedf(p.p, "%v runs %d parts", c.by, n)
-	}
+func (c *call) capacityIsKept() {
+	c.expectf(len(c.by.running()) <= c.by.options.Capacity, "its process runs %v", c.by.running())
 }
 
 // A part runs alone after it has crashed two processes, or one if it has a single attempt left.
-func (p *part) crashingPartsRunAlone(c *call) {
+func (c *call) crashingPartsRunAlone() {
 	running := c.by.running()
 	for _, one := range running {
 		crashes := count(one.p.part.tries, func(t *try) bool { return t.hasDied })
 		needsIsolation := crashes >= 2 || (crashes == 1 && c.by.program.maxAttempts() == 2)
-		if needsIsolation && len(running) > 1 {
-			p.world().violatedf(one.p, "%v runs it together with another part", c.by)
+		if needsIsolation {
+			one.expectf(len(running) == 1, "its process runs %v", running)
 		}
 	}
 }
 
 // A part that is running is not moved for balance.
-func (p *partition) runningPartsStay(from string) {
+func (p *partition) runningPartsStay(from string, stays bool) {
 	g, w := p.group, p.group.w
 	isRunning := p.part != nil && p.isOwnedBy(g.named(from)) && len(p.calls) > 0 && p.calls[0].fault == nil
 	byOperator := p.isPaused() || w.scenario.has("pin", "reset", "retry")
-	if isRunning && !p.isFinished() && p.owner.accepts() && !byOperator && w.reachesEtcd(w.now()-aftermath) {
-		w.violatedf(p, "it is taken from %s: %v", from, g)
+	if isRunning && !p.isFinished() && w.reachesEtcd(w.now()-aftermath) {
+		p.expectf(stays || !p.owner.accepts() || byOperator, "it is taken from %s: %v", from, g)
 	}
 }
 
@@ -146,8 +137,8 @@ func (p *part) failedPartsStayFailed(was groups.Control) {
 	w := p.world()
 	isOpen := func(other *partition) bool { return other.part.openedAt == 0 && !other.part.hasEnded }
 	byOperator := p.retriedAt > 0 && w.now()-p.retriedAt < 5*time.Second
-	if was.Failed && !byOperator && slices.ContainsFunc(p.p.group.partitions, isOpen) {
-		w.violatedf(p.p, "it is retried while other parts are open")
+	if was.Failed {
+		p.p.expectf(byOperator || !slices.ContainsFunc(p.p.group.partitions, isOpen), "other parts are still open")
 	}
 }
 
@@ -156,9 +147,7 @@ func (p *part) resultsAreTrue(m *member, isNamed bool) {
 	w := p.world()
 	changedAt := max(p.openedAt, p.restoredAt)
 	isRecent := changedAt > 0 && (w.now()-changedAt < aftermath || !w.reachesEtcd(changedAt))
-	if !p.isDone() && !isNamed && !isRecent {
-		w.violatedf(p.p, "%v reports the end after %d steps", m, len(p.steps))
-	}
+	p.p.expectf(p.isDone() || isNamed || isRecent, "%v reports the end after %d steps", m, len(p.steps))
 }
 
 // All processes return once each part is done or has failed.
@@ -166,22 +155,19 @@ func (j *jobs) jobsEnd() {
 	g := j.g
 	for len(g.liveMembers()) > 0 {
 		g.groupsCatchUp()
-		if !g.w.eventually(patience, func() bool { return len(g.liveMembers()) == 0 || j.hasWork() }) {
-			g.w.violatedf(nil, "processes still run: %v", g)
-		}
+		g.expectf(g.w.eventually(patience, func() bool { return len(g.liveMembers()) == 0 || j.hasWork() }), "they run on")
 	}
 }
 
 // A run that starts after the job has ended retries the failed parts.
 func (j *jobs) nextRunRetriesFailedParts(canSucceed func(*partition) bool) {
-	for _, p := range filter(j.g.partitions, canSucceed) {
-		j.g.w.violatedf(p, "it has still failed: %s", p.part.finished().Error)
-	}
+	failed := filter(j.g.partitions, canSucceed)
+	j.g.expectf(len(failed) == 0, "%v have still failed", failed)
 }
 
 // The record of a part's attempts is deleted when the part is done.
 func (p *part) donePartsKeepNoAttempts() {
-	if left := p.p.group.records["control/attempts/"+p.p.id]; left != "" && p.p.isFinished() && !p.hasFailed() {
-		p.world().violatedf(p.p, "it has the attempts %s", left)
+	if left := p.p.group.records["control/attempts/"+p.p.id]; p.p.isFinished() && !p.hasFailed() {
+		p.p.expectf(left == "", "it has the attempts %s", left)
 	}
 }

@@ -8,47 +8,38 @@ import "time"
 // Receive returns at least one event and at most its limit, and none that the snapshot of StartAfter has.
 func (lp *loop) receivesKeepLimitAndStart(events []delivered, limit int) {
 	l := lp.log
-	if len(events) == 0 || len(events) > limit {
-		l.world().violatedf(l.p, "%v gets %d events with a limit of %d", lp.by, len(events), limit)
-	}
+	l.p.expectf(len(events) > 0 && len(events) <= limit, "%d events come with a limit of %d", len(events), limit)
 
-	first := events[0].Position
-	isOfSnapshot := l.hasSnapshots() && first.Generation() == l.snapshot.Generation()
-	if isOfSnapshot && first.SequenceNumber() <= l.snapshot.SequenceNumber() {
-		l.world().violatedf(l.p, "%v gets %v, but the snapshot is at %v", lp.by, first, l.snapshot)
+	if first := events[0].Position; l.hasSnapshots() && first.Generation() == l.snapshot.Generation() {
+		l.p.expectf(first.SequenceNumber() > l.snapshot.SequenceNumber(), "%v follows a snapshot at %v", first, l.snapshot)
 	}
 }
 
-// A member that keeps a partition calls the function again only after the delay of a RetryAfter.
-func (lp *loop) loopDelaysAreKept(previous *loop) {
-	if previous == nil || previous.by != lp.by || previous.delay == 0 {
-		return
+// The function is called again only after the delay of a RetryAfter.
+func (lp *loop) loopDelaysAreKept() {
+	if p, last := lp.log.p, lp.previous; last != nil && last.delay > 0 {
+		waited := lp.world().now() - last.failedAt
+		p.expectf(waited >= last.delay-time.Millisecond || p.mayForget(outcome{last.by.process, last.failedAt}, waited),
+			"%v calls the function after %v instead of %v", lp.by, waited, last.delay)
 	}
+}
 
-	w, p, since := lp.world(), lp.log.p, previous.failedAt
-	mayHaveMoved := max(w.unsettledUntil, w.healthUnsettledUntil) >= since || !p.group.balancesByCount()
-	isExcused := mayHaveMoved || p.mayForget(outcome{lp.by.process, since}, w.now()-since)
-	if early := since + previous.delay - w.now(); early > time.Millisecond && !isExcused {
-		w.violatedf(p, "%v calls the function %v early", lp.by, early)
+// After a failure, the consumer waits for no acknowledgement. This is called a little later.
+func (lp *loop) failedLoopsAreCanceled() {
+	if w := lp.world(); w.reachesEtcd(lp.failedAt) && !lp.by.process.isDead() && lp.log.pausedAt < lp.began {
+		lp.log.p.expectf(isClosed(lp.ctx.Done()), "%v goes on after the failure at %v", lp.by, lp.failedAt)
 	}
 }
 
 // The context is canceled once the oldest event has waited for the stall limit, or the receiver has been closed for the
-// drain timeout, whatever has closed it.
+// drain timeout, whatever has closed it. An owner that has paused its partition notices a resume within 5 s.
 func (lp *loop) stuckLoopsAreCanceled() {
-	w, limit := lp.world(), lp.by.options.StallLimit
+	w, limit, isCanceled := lp.world(), lp.by.options.StallLimit, isClosed(lp.ctx.Done())
 
-	// An owner that has paused its partition notices within 5 s that it is resumed.
-	if w.persists(lp, w.drainTimeout()+5*time.Second+tick, lp.isEnding()) {
-		w.violatedf(lp.log.p, "%v goes on after the drain timeout", lp.by)
-	}
-
-	if len(lp.held) == 0 || isClosed(lp.receiver.Draining()) {
-		return
-	}
-
-	waited := w.now() - max(lp.advancedAt, lp.held[0].receivedAt)
-	if w.persists(lp, tick, limit > 0 && waited > limit) {
-		w.violatedf(lp.log.p, "%v has held %v for %v", lp.by, lp.held[0].Value, waited)
+	switch {
+	case isClosed(lp.receiver.Draining()):
+		lp.by.expectf(w.within(w.drainTimeout()+5*time.Second+tick, lp, isCanceled), "it outlasts the drain timeout")
+	case limit > 0 && len(lp.held) > 0:
+		lp.by.expectf(w.within(limit+tick, lp.held[0], isCanceled), "it still holds %v", lp.held[0].Value)
 	}
 }

@@ -10,21 +10,18 @@ import (
 
 // G1 to G5 hold for plain handlers, and their transactions are linearizable. Package checker names each part of that.
 func (r *recorded) handlersKeepGuarantees(recording checker.Recording) {
-	if _, found := checker.Check(recording); len(found) > 0 {
-		r.g.w.violatedf(nil, "%v", found)
-	}
+	_, found := checker.Check(recording)
+	r.g.expectf(len(found) == 0, "%v", found)
 }
 
 // Claims, checkpoints, releases and listings are linearizable, and no delayed copy of a checkpoint is applied.
 func (r *recorded) storeIsLinearizable(recording checker.Recording) {
-	if _, found := checker.CheckCalls(recording); len(found) > 0 {
-		r.g.w.violatedf(nil, "%v", found)
-	}
+	_, found := checker.CheckCalls(recording)
+	r.g.expectf(len(found) == 0, "%v", found)
 }
 
 // Once callers have released what they know of, no ownership remains, not even of a claim with an unknown outcome.
 func (r *recorded) callersLeaveNoOwnership() {
-	if g := r.g; !g.w.eventually(20*time.Second, func() bool { return len(g.keys("ownership/")) == 0 }) {
-		g.w.violatedf(nil, "%v remain", g.keys("ownership/"))
-	}
+	areGone := r.g.w.eventually(20*time.Second, func() bool { return len(r.g.keys("ownership/")) == 0 })
+	r.g.expectf(areGone, "%v remain", r.g.keys("ownership/"))
 }

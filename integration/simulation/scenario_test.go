@@ -26,9 +26,11 @@ type scenario struct {
 // fleetOptions is what all members of a process have in common. Most fields are those of balancer.Options.
 type fleetOptions struct {
 	LeaseTTL, Grace, DrainTimeout, CheckpointInterval, StallLimit duration `json:",omitzero"`
+	RebalanceDelay, SourceInterval                                duration `json:",omitzero"`
 
 	Check       bool     `json:",omitzero"` // It fails whenever calls fail on its machine.
 	StableNames bool     `json:",omitzero"` // A machine's processes have the same owner ID. Grace implies it.
+	ByCount     bool     `json:",omitzero"` // even if the stream is dense
 	MixedGrace  bool     `json:",omitzero"` // Only every other machine has the Grace.
 	Latency     duration `json:",omitzero"` // to etcd, in each direction
 
@@ -44,10 +46,16 @@ type groupSpec struct {
 
 	Without  []int `json:",omitzero"` // machines whose processes are not members
 	Unlisted bool  `json:",omitzero"` // The source of machine 0 does not list partition 0.
+	Mixed    bool  `json:",omitzero"` // Of processors, every third machine runs a member instead.
 
 	Program    program    `json:",omitzero"`
 	Input      input      `json:",omitzero"`
 	Dependency dependency `json:",omitzero"`
+}
+
+// hasGeneration reports whether the stream states one from the start.
+func (s groupSpec) hasGeneration() bool {
+	return s.Program.Hub || (s.Program.Bounds && !s.Input.Unnamed)
 }
 
 type kind string
@@ -57,18 +65,31 @@ const (
 	kindJob      kind = "job"
 	kindPlain    kind = "plain"   // a balancer.Handler that marks and checkpoints
 	kindCallers  kind = "callers" // no members, but goroutines that call etcdstore with short timeouts
+
+	kindProcessors kind = "processors" // loops that make the four calls of etcdstore.CheckpointStore
 )
 
 // program is what a deploy can change. The options are those of packages consumer and job.
 type program struct {
 	// Handler is consumer.Each or job.Whole by default. A consumer's can also be "batch", a job's "steps" or
 	// "interruptible", and either's "ledger". "window" and "flush" are the two programs with a consumer.Loop.
-	Handler   string `json:",omitzero"`
-	Snapshots bool   `json:",omitzero"` // "flush" starts after its snapshot, if the steps permit that.
+	Handler     string `json:",omitzero"`
+	Snapshots   bool   `json:",omitzero"` // "flush" starts after its snapshot, if the steps permit that.
+	Checkpoints bool   `json:",omitzero"` // "flush" calls Receiver.Checkpoint after each batch.
+	Nacks       bool   `json:",omitzero"` // "window" calls Nack as soon as a request fails.
+	JoinsErrors bool   `json:",omitzero"` // Each error is joined with another, which does not change its class.
 
 	Bounds bool `json:",omitzero"` // The stream has bounds and a generation.
 	Blocks bool `json:",omitzero"` // It has a reader that waits for events, instead of consumer.Poll.
 	Dense  bool `json:",omitzero"` // With Bounds, the group balances by load.
+	Hub    bool `json:",omitzero"` // It has all that an event hub has. That implies Bounds and Blocks.
+
+	DefaultLag bool `json:",omitzero"` // It has no Source.Lag, so not each call of Bounds is that of a run.
+	Latest     bool `json:",omitzero"` // A new group starts at the latest event.
+
+	// For processors, whose Concurrency is the number of checkpoints in flight.
+	OnlyOffsets bool     `json:",omitzero"`
+	Deadline    duration `json:",omitzero"` // of each call
 
 	Concurrency, BatchSize, SkipAfter, MaxConsecutiveSkips, MaxAttempts int      `json:",omitzero"`
 	CheckpointCount, ReadAhead, BufferBytes                             int      `json:",omitzero"`
@@ -107,6 +128,7 @@ type input struct {
 	Keys     int      `json:",omitzero"`
 	PageSize int      `json:",omitzero"`
 	Gaps     bool     `json:",omitzero"` // in the sequence numbers, also at the end of a page
+	Unnamed  bool     `json:",omitzero"` // The bounds state no generation until the broker is upgraded.
 
 	EndsWithFaults bool `json:",omitzero"` // No event arrives after the last step.
 }
@@ -114,6 +136,7 @@ type input struct {
 // dependency is the service that a handler calls.
 type dependency struct {
 	PerRequest, PerEvent duration `json:",omitzero"` // the time that it takes
+	Takeover, Connection duration `json:",omitzero"` // how long a ledger waits for these
 
 	MaxEvents int     `json:",omitzero"` // per request
 	TooLarge  failure `json:",omitzero"` // how it rejects more

@@ -80,6 +80,7 @@ func (k *shrinker) zeroFields() {
 
 	for i := range k.best.Groups {
 		k.try(func(s *scenario) { s.Groups[i].Without, s.Groups[i].Unlisted = nil, false })
+		k.try(func(s *scenario) { s.Groups[i].Mixed = false })
 		k.zeroEach(func(s *scenario) any { return &s.Groups[i].Program })
 		k.zeroEach(func(s *scenario) any { return &s.Groups[i].Input })
 		k.zeroEach(func(s *scenario) any { return &s.Groups[i].Dependency })

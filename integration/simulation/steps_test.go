@@ -21,9 +21,10 @@ type action func(*world, step)
 func actions() map[string]action {
 	return map[string]action{
 		// Calls fail.
-		"poison": (*world).poison,
-		"break":  (*world).breakMachines,
-		"outage": (*world).outage,
+		"poison":   (*world).poison,
+		"break":    (*world).breakMachines,
+		"outage":   (*world).outage,
+		"slow key": onLog((*eventLog).publishSlowKey),
 
 		// The fleet changes.
 		"join":   func(w *world, s step) { w.start(s.Machine) },
@@ -31,12 +32,14 @@ func actions() map[string]action {
 		"crash":  onProcess((*process).crashAndRestart),
 		"deploy": (*world).deploy,
 		"add":    (*world).addPartition,
+		"unlist": (*world).unlist,
 
 		// A process has trouble.
 		"cut":        onProcess((*process).cut),
 		"suspend":    onProcess((*process).suspend),
 		"clock jump": onProcess((*process).jumpClock),
 		"block log":  onProcess((*process).blockLog),
+		"hang":       onProcess((*process).hang),
 
 		// etcd has trouble, or another client changes it.
 		"cut all":       (*world).cutAll,
@@ -46,6 +49,7 @@ func actions() map[string]action {
 		"revoke":        (*world).revoke,
 		"delete record": (*world).deleteRecord,
 		"lose leases":   (*world).loseLeases,
+		"restore etcd":  (*world).restoreEtcd,
 
 		// The broker.
 		"outage of broker": (*world).brokerOutage,
@@ -57,6 +61,8 @@ func actions() map[string]action {
 		"expire":           onLog((*eventLog).expire),
 		"truncate":         onLog((*eventLog).truncate),
 		"recreate":         onLog((*eventLog).recreate),
+		"throttle":         onLog((*eventLog).throttle),
+		"upgrade":          onLog((*eventLog).upgrade),
 
 		// The database.
 		"restore":        (*world).restore,
@@ -70,6 +76,7 @@ func actions() map[string]action {
 		"cordon": control(groups.Cordon),
 		"reset":  (*world).reset,
 		"retry":  (*world).retry,
+		"rewind": (*world).rewind,
 		"skip":   onLog((*eventLog).skipByHand),
 	}
 }
@@ -85,8 +92,10 @@ func variantsOf(action string) []string {
 		return []string{"concurrency", "batch", "skip", "bounds"}
 	case "cut", "cut all":
 		return []string{"requests", "responses", "refused", "reset", "slow", "watches"}
+	case "unlist":
+		return []string{"all"}
 	case "truncate":
-		return []string{"after outage"}
+		return []string{"after outage", "with owner"}
 	case "reset":
 		return []string{"reapply", "offset"}
 	}
@@ -238,16 +247,59 @@ func (w *world) rollOut(next release, s step) {
 	}
 }
 
-// sourceInterval is how often a member lists the partitions.
-const sourceInterval = 30 * time.Second
-
 func (w *world) addPartition(s step) {
 	if g := w.groupOf(s); g.spec.Kind != kindCallers {
 		g.addPartition()
-		w.unsettle(sourceInterval)
-		w.changedAt = w.now() + sourceInterval
-		w.sleep(sourceInterval)
+		w.listsChanged()
+		w.sleep(w.sourceInterval())
 	}
+}
+
+// listsChanged gives members the time to call their sources. An empty list counts only the second time.
+func (w *world) listsChanged() {
+	w.unsettle(2 * w.sourceInterval())
+	w.stir(2 * w.sourceInterval())
+}
+
+// unlist drops some partitions from the list of one machine or of all. With an N of 6, it drops all partitions.
+func (w *world) unlist(s step) {
+	p, g := w.partitionOf(s), w.groupOf(s)
+	if g.spec.Kind != kindConsumer {
+		return
+	}
+
+	o := &omission{machine: s.Machine, from: p.index, to: p.index + 1 + s.N}
+	if s.N == 6 {
+		o.from = 0
+		o.to = len(g.partitions)
+	}
+
+	if s.How == "all" {
+		o.machine = allMachines
+	}
+
+	g.omissions = append(g.omissions, o)
+	w.listsChanged()
+
+	if s.For != forever {
+		w.sleep(s.For.get())
+		g.omissions = filter(g.omissions, func(other *omission) bool { return other != o })
+		w.listsChanged()
+	}
+
+	w.sleep(2 * w.sourceInterval())
+}
+
+// hang blocks the loops of the process's members, from their next event on.
+func (p *process) hang(s step) {
+	p.hangsUntil = max(p.hangsUntil, p.w.now()+s.For.get())
+
+	// A fleet at rest has no events. A newcomer causes some.
+	if free := slices.Index(p.w.machines, nil); free >= 0 && s.N%2 == 1 {
+		p.w.start(free)
+	}
+
+	p.w.sleep(s.For.get())
 }
 
 // cut disturbs the connection to etcd.
@@ -407,7 +459,7 @@ func (w *world) deleteRecord(s step) {
 // a lease would be the same as none.
 func (w *world) loseLeases(s step) {
 	g := w.groupOf(s)
-	if g.spec.Kind == kindCallers {
+	if !g.hasOnlyMembers() {
 		return
 	}
 
@@ -438,6 +490,48 @@ func (w *world) loseLeases(s step) {
 			require.NoError(w.t, err)
 		}
 	})
+}
+
+// permitsRestoreOfEtcd reports whether the model can follow that. It cannot take back what operators have done, or the
+// history of jobs and plain handlers.
+func (s scenario) permitsRestoreOfEtcd() bool {
+	return !s.hasGroup(kindJob) && !s.hasGroup(kindPlain) && !s.hasGroup(kindCallers) &&
+		!s.has("pause", "pin", "drain", "cordon", "reset", "retry", "skip", "rewind", "lose leases", "delete record",
+			"repeat", "expire", "truncate", "recreate", "restore", "restore both", "empty database", "compact", "leader")
+}
+
+// restoreEtcd takes a backup of etcd, and later restores it.
+func (w *world) restoreEtcd(s step) {
+	if !w.scenario.permitsRestoreOfEtcd() || w.restoring {
+		return
+	}
+
+	w.restoring = true
+	defer func() { w.restoring = false }()
+
+	takenAt := w.now()
+	backup := w.etcd.Snapshot()
+	w.sleep(s.For.get())
+
+	w.rolledBack.add(takenAt, s.For.get())
+	w.disturbAll(auditInterval)
+	w.etcd.Restore(backup)
+
+	for _, p := range w.processes {
+		w.surprise(p.name, auditInterval)
+		if !p.isDead() {
+			p.link.Reset()
+		}
+	}
+
+	for _, g := range w.groups {
+		kvs, revision := w.etcd.List(g.prefix)
+		g.stopWatching()
+		g.load(kvs)
+		g.watch(revision + 1)
+	}
+
+	w.sleep(auditInterval)
 }
 
 // restore restores a backup of a ledger that is as old as the step is long.

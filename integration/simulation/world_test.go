@@ -3,10 +3,9 @@ package simulation
 import (
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"math/rand/v2"
-	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -58,21 +57,25 @@ type world struct {
 	groups    []*group
 	release   release
 	deploying bool
+	restoring bool // etcd
 
 	faults     []*fault // of machines
 	etcdFaults spans    // that affect all processes
 	noSpace    spans
-	outOfSpace int // steps
+	rolledBack spans // by restores of etcd
+	outOfSpace int   // steps
 
 	// Partitions may move until these times, because of members, controls and etcd, and because of checks.
 	unsettledUntil, healthUnsettledUntil time.Duration
 
 	changedAt     time.Duration // when a process last started or ended
 	healedAt      time.Duration
-	outageIsAlone bool // Nothing else has happened to the fleet since the latest outage began.
+	stirredUntil  time.Duration // see isQuiet
+	outageIsAlone bool          // Nothing else has happened to the fleet since the latest outage began.
 
 	armed *armedStep
 	since map[condition]*sighting
+	rules map[[1]uintptr]string // by the program counter of their calls
 }
 
 type phase int
@@ -90,8 +93,13 @@ type result struct {
 	Took      time.Duration // in virtual time
 	History   uint32        // a checksum of all changes in etcd, with their times
 
+	// By name: the checks of each rule, the uses of each excuse, and the violations of each known failure.
+	Armed, Excused, Known tally
+
 	trace string
 }
+
+type tally map[string]int
 
 type violation struct {
 	Rule, Text string
@@ -104,7 +112,8 @@ func simulate(t *testing.T, s scenario, verbose int, end func(result)) result {
 	w := &world{
 		t: t, scenario: s, options: s.Options, etcd: etcdsim.New(t, s.Seed), began: time.Now(), verbose: verbose, end: end,
 		over: make(chan struct{}), random: rand.New(rand.NewPCG(s.Seed, 1)), since: make(map[condition]*sighting),
-		machines: make([]*process, maxMachines),
+		machines: make([]*process, maxMachines), rules: make(map[[1]uintptr]string),
+		result: result{Armed: make(tally), Excused: make(tally), Known: make(tally)},
 	}
 	w.client, _ = w.etcd.Client()
 
@@ -136,12 +145,12 @@ func (w *world) setUp() {
 	}
 
 	w.every(tick, func() {
-		w.runsEnd()
-		w.podsAreBalanced()
-
 		for _, g := range w.groups {
 			g.checkPeriodically()
 		}
+
+		// A map whose keys have pointers must stay small, see detsched.
+		maps.DeleteFunc(w.since, func(_ condition, seen *sighting) bool { return seen.latest < w.now() })
 	})
 }
 
@@ -154,7 +163,9 @@ func (w *world) takeSteps() {
 
 		w.goStep(func() {
 			w.tracef("STEP %s", encode(s))
+			w.stir(0)
 			actions()[s.Do](w, s)
+			w.stir(0)
 			w.tracef("DONE %s", encode(s))
 		})
 	}
@@ -180,6 +191,11 @@ func (w *world) converge() {
 		g.membersBecomeReady()
 		g.failuresAreCleared()
 		g.membersStayAlive()
+	}
+
+	// A partition that stays stuck must keep reporting that, even if each attempt takes a minute.
+	if slices.ContainsFunc(w.groups[0].partitions, (*partition).isStuck) {
+		w.sleep(4 * w.groups[0].spec.Program.BatchWait.get())
 	}
 
 	// The rules about fairness apply only to a fleet that has settled.
@@ -261,7 +277,7 @@ func (w *world) unsettle(length time.Duration) {
 
 // timeToSettle is how long partitions may move after their last cause: a lease and a grace expire, and calls drain.
 func (w *world) timeToSettle() time.Duration {
-	return aftermath + w.options.Grace.get() + w.drainTimeout() + 5*time.Second
+	return aftermath + w.options.Grace.get() + w.options.RebalanceDelay.get() + w.drainTimeout() + 5*time.Second
 }
 
 func (w *world) isSettled() bool { return w.now() > max(w.unsettledUntil, w.healthUnsettledUntil) }
@@ -273,6 +289,8 @@ func (w *world) drainTimeout() time.Duration { return w.options.DrainTimeout.or(
 func (w *world) checkpointInterval() time.Duration {
 	return w.options.CheckpointInterval.or(5 * time.Second)
 }
+
+func (w *world) sourceInterval() time.Duration { return w.options.SourceInterval.or(30 * time.Second) }
 
 // requests returns the time that a few requests to etcd take, one after the other.
 func (w *world) requests() time.Duration { return 100*time.Millisecond + 8*w.options.Latency.get() }
@@ -363,58 +381,6 @@ func (w *world) addToHistory(key string) {
 	w.result.History = crc32.Update(w.result.History, crc32.IEEETable, fmt.Append(nil, w.now(), key))
 }
 
-// violatedf ends the run, because the rule that calls it does not hold. p is the partition concerned, or nil.
-func (w *world) violatedf(p *partition, format string, args ...any) {
-	found := &violation{Rule: callingRule(), Text: fmt.Sprintf(format, args...)}
-	if p != nil {
-		found.Text = fmt.Sprintf("partition %v: %s", p, found.Text)
-	}
-
-	w.tracef("VIOLATION of %s: %s", found.Rule, found.Text)
-	for _, g := range w.groups {
-		w.tracef("%v", g)
-	}
-
-	w.result.Violation = found
-	w.result.Took = w.now()
-	w.end(w.result)
-}
-
-// callingRule returns the name of the function that has called its caller.
-func callingRule() string {
-	pc, _, _, _ := runtime.Caller(2)
-	name := runtime.FuncForPC(pc).Name()
-
-	return name[strings.LastIndex(name, ".")+1:]
-}
-
-// condition identifies a call of [world.persists].
-type condition struct {
-	caller  uintptr
-	subject any
-}
-
-type sighting struct{ first, latest time.Duration }
-
-// persists reports whether a condition about a subject has held at each tick for longer than limit.
-func (w *world) persists(subject any, limit time.Duration, holds bool) bool {
-	if !holds {
-		return false
-	}
-
-	caller, _, _, _ := runtime.Caller(1)
-	key := condition{caller, subject}
-
-	seen := w.since[key]
-	if seen == nil || w.now()-seen.latest > tick {
-		seen = &sighting{first: w.now()}
-		w.since[key] = seen
-	}
-
-	seen.latest = w.now()
-	return w.now()-seen.first > limit
-}
-
 // spans is a set of periods.
 type spans []struct{ from, to time.Duration }
 
@@ -435,6 +401,15 @@ func (s *spans) overlap(from, to time.Duration) bool {
 // filter returns the elements for which keep is true.
 func filter[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return !keep(one) })
+}
+
+// find returns the first element that matches, or the zero value.
+func find[T any](all []T, matches func(T) bool) (zero T) {
+	if at := slices.IndexFunc(all, matches); at >= 0 {
+		return all[at]
+	}
+
+	return zero
 }
 
 func count[T any](all []T, counts func(T) bool) (n int) {

@@ -77,7 +77,7 @@ func verify(t *testing.T, p *program) func(context.Context) error {
 		func(context.Context, string, tenure.Position) (consumer.Page[string], error) {
 			return consumer.Page[string]{}, nil
 		})
-	open := func(_ context.Context, partition *consumer.Partition) (consumer.Ledger[string], error) {
+	open := func(_ context.Context, partition *consumer.Partition) (driver.EventLedger[consumer.Event[string]], error) {
 		return ledger{verify: func() { p.work(partition.ID) }}, nil
 	}
 	return p.consume(t, idle, consumer.WithLedger(1, 0, open))
@@ -177,7 +177,8 @@ func (l ledger) Verify(context.Context) error {
 func (ledger) Forget(context.Context, string, int64) error           { return nil }
 func (ledger) Resume(context.Context, string, bool) error            { return nil }
 func (ledger) Apply(context.Context, []consumer.Event[string]) error { return nil }
-func (ledger) Record() consumer.Record                               { return consumer.Record{} }
+func (ledger) Record() driver.Record                                 { return driver.Record{} }
+func (ledger) Attach(driver.LedgerOwner)                             {}
 func (ledger) Close() error                                          { return nil }
 
 // compute takes about 25 ms of CPU time, which is more than a time slice.

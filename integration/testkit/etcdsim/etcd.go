@@ -10,6 +10,7 @@ import (
 
 	"github.com/coreos/go-semver/semver"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/lease"
@@ -151,6 +152,18 @@ func (e *Etcd) SetNoSpace(out bool) {
 // Compact compacts up to the current revision.
 func (e *Etcd) Compact() {
 	_, _ = e.kv.Compact(traceutil.TODO(), e.kv.Rev()) // fails only if there is nothing to compact
+}
+
+// List returns the keys with a prefix, and the current revision. Unlike a request, it takes no time.
+func (e *Etcd) List(prefix string) (kvs []*mvccpb.KeyValue, revision int64) {
+	end := clientv3.GetPrefixRangeEnd(prefix)
+	found, err := e.kv.Range(context.Background(), []byte(prefix), []byte(end), mvcc.RangeOptions{})
+	if err != nil {
+		e.tb.Errorf("etcdsim: list: %v", err)
+		return nil, 0
+	}
+
+	return found.KVs, found.Rev
 }
 
 // LeaseOf returns the lease of a key, or 0 if it has none.

@@ -1,0 +1,173 @@
+package simulation
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// limit is a documented limit, which excuses what a rule would otherwise report. TestLimits_AreDocumented looks for the
+// quote in its file. Add one only if the sentence was there before the violation.
+type limit struct{ name, file, quote string }
+
+var (
+	limitCrash       = limit{"crash", "docs/design.md", "a crash repeats only those after the last checkpoint"}
+	limitLostLease   = limit{"fault of etcd", "docs/design.md", "claim the partitions again, which rereads the checkpoints"}
+	limitSuspension  = limit{"suspension", "docs/design.md", "paused in the middle of an event may finish that event later"}
+	limitOtherChange = limit{"other change", "docs/design.md", "no other change to members, partitions or controls"}
+	limitHungCall    = limit{"hung call", "docs/design.md", "or whose earlier handler is still running there"}
+	limitGrace       = limit{"grace", "docs/design.md", "A configured grace adds to these times"}
+	limitRestore     = limit{"restore of etcd", "docs/etcd.md", "The checkpoints are as old as the snapshot"}
+	limitForce       = limit{"--force", "docs/operations.md", "repeats events after the checkpoint"}
+	limitRevocation  = limit{"revocation", "docs/testing.md", "revokes a lease, handlers run until they notice it"}
+	limitLostLeases  = limit{"lost leases", "docs/wire-format.md", "some restores copy records without their leases"}
+	limitOffsets     = limit{"only offsets", "docs/checkpoint-store.md", "The store cannot compare offsets"}
+	limitRegrowth    = limit{"stream grew back", "docs/positions.md", "has grown back before the consumer looks"}
+	limitLostEvents  = limit{"lost events", "docs/positions.md", "It first handles the old events that it has read"}
+	limitPassed      = limit{"passed by a reset", "docs/exactly-once.md", "does not deliver what a reset has jumped over"}
+	limitEarlyReset  = limit{"early reset", "docs/go.md", "resets within a second of its completion can wait 15 s"}
+	limitRetries     = limit{"250 retries", "docs/go.md", "for the 250 oldest failing events"}
+	limitSkips       = limit{"consecutive skips", "docs/go.md", "(10) in a row, nothing is skipped"}
+	limitWholeBatch  = limit{"whole batch", "docs/go.md", "stays whole for three transient errors, and after `RetryAfter`"}
+	limitSlowCalls   = limit{"slow calls", "docs/go.md", "All keys stop only if slow calls occupy them all"}
+	limitFullBuffer  = limit{"full buffer", "docs/go.md", "The waiting events fill the partition's share"}
+	limitTurns       = limit{"turns of retries", "docs/go.md", "keys share one retry per `RetryDelay`"}
+	limitPartCrash   = limit{"attempts of a crash", "docs/go.md", "a crash costs each running part an attempt"}
+	limitNewcomers   = limit{"newcomers", "balancer/options.go", "how long the planner waits after the latest join"}
+	limitRestart     = limit{"restart", "consumer/stream.go", "from its checkpoint with a backoff of up to a minute"}
+	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "all events from the oldest one that was not acknowledged"}
+	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "a version that can process nothing stops its rollout"}
+)
+
+// mayForget reports whether a crash, a fault of etcd or an operator came before an outcome had to be stored. That is
+// the only excuse for a repeat, a forgotten attempt and a forgotten delay.
+func (p *partition) mayForget(o outcome, storedWithin time.Duration) bool {
+	w := p.group.w
+	to := o.at + storedWithin + w.requests()
+
+	return w.excuses(limitCrash, o.by.isDead() && o.by.stoppedAt <= to) ||
+		w.excuses(limitLostLease, o.by.faults.overlap(o.at, to) || w.etcdFaults.overlap(o.at, to)) ||
+		w.excuses(limitForce, p.takenAway.overlap(o.at, to)) ||
+		w.excuses(limitRestore, w.rolledBack.overlap(o.at, to))
+}
+
+// mayForgetMark is mayForget for what is stored within a CheckpointInterval.
+func (p *partition) mayForgetMark(o outcome) bool {
+	return p.mayForget(o, p.group.w.checkpointInterval())
+}
+
+// wasRolledBack reports whether etcd was restored since a time.
+func (w *world) wasRolledBack(since time.Duration) bool {
+	return w.excuses(limitRestore, w.rolledBack.overlap(since, w.now()))
+}
+
+// mayBeUnaware reports whether another client has just taken the member's partitions.
+func (m *member) mayBeUnaware() bool {
+	w := m.process.w
+	return w.excuses(limitRevocation, m.process.unaware.overlap(w.now(), w.now()))
+}
+
+// awaitsNewcomers reports whether the planner may be waiting for further joins.
+func (g *group) awaitsNewcomers() bool {
+	isNew := func(m *member) bool { return g.w.now() < m.joinedAt+g.w.options.RebalanceDelay.get() }
+	return g.w.excuses(limitNewcomers, slices.ContainsFunc(g.members, isNew))
+}
+
+// isAwaited reports whether the partition's member cannot claim it yet.
+func (p *partition) isAwaited() bool {
+	g, w := p.group, p.group.w
+	isReserved := func(m *member) bool { return m.isAssigned(p) && m.isReserving() }
+	isHung := func(c *call) bool { return !c.by.process.isDead() && c.by.isAssigned(p) }
+
+	return w.excuses(limitGrace, slices.ContainsFunc(g.members, isReserved)) ||
+		w.excuses(limitHungCall, slices.ContainsFunc(p.calls, isHung)) ||
+		w.excuses(limitRestart, p.condition().Count > 0 && g.named(p.condition().OwnerID).isLive()) ||
+		w.excuses(limitEarlyReset, p.part != nil && p.part.wasResetRightAway())
+}
+
+// turns returns how long a good event may need to get out of a failing batch, if the retries of other keys run into the
+// stall limit. The batch fails three times as a whole, is halved up to four times, and waits for its turn each time.
+func (p *partition) turns() time.Duration {
+	if p.log == nil || p.log.program().batchSize() == 1 {
+		return 0
+	}
+
+	return 7 * time.Duration(max(0, len(p.log.currentRun().failing)-1)) * p.group.w.options.StallLimit.get()
+}
+
+// waitsForOthers reports whether a part is waiting for others, or an event for first calls that are slow to fail.
+func (p *partition) waitsForOthers() bool {
+	g, w := p.group, p.group.w
+	if p.log == nil {
+		isWorking := func(other *partition) bool { return len(other.calls) > 0 && other.calls[0].fault == nil }
+		return p.part != nil && len(p.calls) == 0 && slices.ContainsFunc(g.partitions, isWorking)
+	}
+
+	r := p.log.currentRun()
+	isSlow := func(c *eventCall) bool { return c.isFirst && c.fault != nil }
+
+	return w.excuses(limitSlowCalls, slices.ContainsFunc(r.calls, isSlow)) ||
+		w.excuses(limitLostEvents, r.handledLostAt > w.now()-2*tick)
+}
+
+// mayBlockRollout reports whether one of the member's partitions is stuck, and was not blocked before. An event on which
+// a Loop fails never counts as that.
+func (m *member) mayBlockRollout() bool {
+	return m.group.w.excuses(limitRollout, slices.ContainsFunc(m.owned(), func(p *partition) bool {
+		l := p.log
+		return p.isStuck() && (!l.wasBlocked || !l.checkpoint.State.Blocked || slices.ContainsFunc(l.events, l.failsLoop))
+	}))
+}
+
+// hasLostEvents reports whether the owner is busy with events that the broker has lost, or has yet to notice that.
+func (l *eventLog) hasLostEvents() bool {
+	r := l.currentRun()
+	isHeld := func(e *event) bool { return e.readIn == r && e.isUnderWay() }
+
+	return l.world().excuses(limitLostEvents, r.generation != l.generation || slices.ContainsFunc(l.lost, isHeld))
+}
+
+// isStuck reports whether an event will never succeed, and the program will not skip it either.
+func (l *eventLog) isStuck(e *event) bool {
+	w, in := l.world(), l.program()
+	if !e.poison.isLasting() || (e.state != statePending && !e.mayBeReadAgain()) {
+		return w.excuses(limitWholeBatch, l.currentRun().failing[e].staysWhole()) ||
+			w.excuses(limitLoopRepeats, l.failsLoop(e))
+	}
+
+	how, limit := e.poison.how, w.options.StallLimit.get()
+	stallsFirst := limit > 0 && e.poison.slow >= limit
+	isPermanent := (how == failPermanent && !stallsFirst) || (how == failUndecodable && e.isRejected)
+	isSkippable := isPermanent || (in.SkipAfter > 0 && !how.isTransient())
+
+	return !isSkippable || l.failsLoop(e) || w.excuses(limitWholeBatch, l.currentRun().failing[e].staysWhole()) ||
+		w.excuses(limitSkips, min(l.skips, l.checkpoint.State.Skips) >= in.maxSkips())
+}
+
+// staysWhole reports whether a failed batch has one key, and will always request a delay. c may be nil.
+func (c *eventCall) staysWhole() bool {
+	isCause := func(e *event) bool { return e.poison == c.fault }
+	return c != nil && c.fault.is(failAfter) && c.fault.isLasting() && slices.ContainsFunc(c.events, isCause) &&
+		len(c.heads()) == 1
+}
+
+// bufferShare returns how many bytes may wait behind a failing key. Poll buffers each page whole, so one partition can
+// use up the shares of the others. So can one large event.
+func (l *eventLog) bufferShare(in program) int {
+	share, owner := cmp.Or(in.BufferBytes, 64<<20), l.p.owner
+	if owner == nil {
+		return share
+	}
+
+	share /= max(owner.share(), len(owner.owned()))
+	usesMore := func(p *partition) bool {
+		isLarge := func(e *event) bool { return e.size > share && e.state == statePending }
+		return p != l.p && ((!in.Blocks && l.pageSize()*eventBytes(nil) > share) || slices.ContainsFunc(p.log.events, isLarge))
+	}
+
+	if slices.ContainsFunc(owner.owned(), usesMore) {
+		return 0
+	}
+
+	return share
+}

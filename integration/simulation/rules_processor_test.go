@@ -1,0 +1,53 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/tenure-go/tenure"
+)
+
+// The rules for the four calls of the checkpoint store.
+
+// A processor without a rival never has to close a reader: no listing, claim or checkpoint says that the partition is
+// lost. The write of a rival may reach the model after the result that it has caused, so this is called later.
+func (pr *processor) readersCloseOnlyForRivals(p *partition, cause error) {
+	pr.lastError = cause
+	pr.m.expectf(pr.hasRival[p] || pr.w.wasRolledBack(0), "it has lost %v: %v", p, cause)
+}
+
+// A listing or a claim fails only if its context is canceled, or etcd is full. A lost claim is no error.
+func (pr *processor) callsFailOnlyAtDeadline(ctx context.Context, err error) {
+	isTimeout := ctx.Err() != nil && errors.Is(err, ctx.Err())
+	pr.m.expectf(err == nil || isTimeout || strings.Contains(err.Error(), "space"), "a call returns: %v", err)
+}
+
+// Once a processor has seen another owner, its store claims the partition only if it is asked to.
+func (pr *processor) lostPartitionsStayLost(p *partition) {
+	lostAt := pr.lostAt[p]
+	pr.m.expectf(lostAt == 0 || pr.w.now() < lostAt+time.Second, "it owns %v, which it lost at %v", p, lostAt)
+}
+
+// A checkpoint covers only events that were handled.
+func (f *feed) processorsMissNothing(at tenure.Position) {
+	f.p.expectf(numberOf(at) < f.firstUnhandled(), "the checkpoint at %v covers %d", at, f.firstUnhandled())
+}
+
+// A process never moves another one's checkpoint back.
+func (f *feed) checkpointsDoNotGoBack(before, after tenure.Position) {
+	by, last := f.writerOf(after), f.writerOf(before)
+	if by != nil && by.of != nil && (last == nil || last.of != by.of) {
+		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, !after.HasSequenceNumber()),
+			"%v follows %v", after, before)
+	}
+}
+
+// After a tool has moved a checkpoint back, no reader that started before that moves it past the next event.
+func (f *feed) rewindsStay(before, after tenure.Position) {
+	if by, last := f.writerOf(after), f.writerOf(before); by != nil && by.of != nil && last != nil && last.of == nil {
+		isNew := by.start == before.Offset() || numberOf(after) <= numberOf(before)+1
+		f.p.expectf(isNew, "%v undoes the rewind to %v", after, before)
+	}
+}
