@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // This file has a consumer's broker, what can happen to it, and the stream that reads it.
@@ -343,6 +344,8 @@ func (l *eventLog) reached() int64 {
 func (l *eventLog) ownerGets(bounds consumer.Bounds, reached int64) {
 	r := l.currentRun()
 	r.latest = bounds.Latest.SequenceNumber()
+
+	// The broker cannot tell whether these bounds are only for the lag.
 	if l.p.owner.program.DefaultLag {
 		return
 	}
@@ -357,7 +360,8 @@ func (l *eventLog) ownerGets(bounds consumer.Bounds, reached int64) {
 }
 
 func (l *eventLog) ownerMustPause() {
-	if l.evidence.by == nil && l.pausedAt < l.p.claimedAt {
+	// The deadline starts over if the owner has opened a ledger since, which takes its time.
+	if l.evidence.at <= l.ledgerOpenedAt && l.pausedAt < l.p.claimedAt {
 		l.evidence = outcome{l.p.owner.process, l.world().now()}
 	}
 }
@@ -372,6 +376,11 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 	r := &reader{
 		stream: s, log: l, run: l.runOf(p.FencingToken), token: p.FencingToken, closed: ctx.Done(), after: numberOf(at),
 		generation: at.Generation(),
+	}
+
+	// The ledger's record has told the owner how far its predecessors have come.
+	if r.run.reader == nil && l.restores == 0 {
+		r.run.highestCalled = max(r.run.highestCalled, seqset.Last(l.database.applied(at.Generation())))
 	}
 
 	r.run.reader = r

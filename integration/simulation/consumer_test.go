@@ -41,9 +41,10 @@ type eventLog struct {
 	runs       map[int64]*run    // by token
 
 	server
-	backups        []database
-	restores       int // including switches to another database
-	ledgerOpenedAt time.Duration
+	backups         []database
+	restores        int // including switches to another database
+	ledgerOpenedAt  time.Duration
+	ledgerChangedAt time.Duration // when an owner has last got ErrLedgerChanged
 
 	latestLoop *loop           // or nil
 	snapshot   tenure.Position // of the latest event that a Loop has handled
@@ -60,11 +61,12 @@ type eventLog struct {
 	mostSkips   int                      // in a checkpoint
 	succeeded   map[tenure.Position]bool // without offsets
 
-	movedAt int64 // the revision at which an owner has last changed what the checkpoint covers
-	refusal error // of the operator's latest command
+	movedAt  int64 // the revision at which an owner has last changed what the checkpoint covers
+	refusal  error // of the operator's latest command
+	wasNamed bool  // the event of the latest skip, by the owner
 
 	// When these have last happened, or 0.
-	succeededAt, skipStoredAt, askedAt, restoredAt, truncatedAt, pausedAt time.Duration
+	succeededAt, skipStoredAt, askedAt, restoredAt, truncatedAt, pausedAt, clearedAt time.Duration
 
 	wasDisordered, mayReportExpiry bool
 
@@ -122,6 +124,7 @@ type event struct {
 	failedReads   int
 	wasCalled     bool
 	callsAlone    int // in which it was the only event
+	transients    int // those of them with a transient error
 
 	fate fate
 }
@@ -560,6 +563,7 @@ func (c *eventCall) failed() {
 	switch {
 	case !c.isAlone():
 	case how.isTransient():
+		first.transients++
 		c.uncount()
 	default:
 		first.isPermanent = first.isPermanent || how == failPermanent
@@ -651,6 +655,9 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 
 	case strings.HasPrefix(key, "report/failure/") && after != "":
 		l.namedEventsHaveFailedAlone()
+
+	case strings.HasPrefix(key, "report/failure/"):
+		l.clearedAt = l.world().now()
 
 	case kind == "skipped":
 		number, _ := strconv.ParseInt(path.Base(key), 10, 64)
@@ -787,6 +794,7 @@ func (l *eventLog) wasReset(c tenure.Checkpoint) {
 
 	l.highestRead = max(l.highestRead, last)
 	l.skipsInARow = 0
+	l.awaitsStart = false
 
 	request, _ := ledger.DecodeForget(c.State.Forget)
 	for _, e := range l.events {
@@ -907,7 +915,7 @@ func (p *partition) needsSuccess() bool {
 
 	due, _ := l.due(p.owner.program, func(e *event) bool { return e.due > 0 })
 	isRead := len(due) > 0 && due[0].number <= r.highestReadIn(l.generation)
-	hasWork := isRead && !w.within(0, [2]any{r, due[0]}, l.wasBlocked)
+	hasWork := isRead && !w.within(0, [2]any{r, due[0]}, l.wasBlocked || l.hasLostEvents())
 
 	return hasWork || w.now()-p.claimedAt < 4*time.Second
 }
@@ -927,6 +935,11 @@ func (c *consumers) remaining(p *partition) (n int, isStuck bool) {
 
 	if n > 0 || !isStuck {
 		n += count(l.events, (*event).mayBeReadAgain)
+	}
+
+	// An event that may be missed is work too, once the program has failed on it.
+	if !isStuck {
+		n += count(l.events, func(e *event) bool { return e.fate == fateUnsure && l.currentRun().failing[e] != nil })
 	}
 
 	if c.hasInput() || l.isAttended {

@@ -21,7 +21,7 @@ var (
 	limitForce       = limit{"--force", "docs/operations.md", "repeats events after the checkpoint"}
 	limitRevocation  = limit{"revocation", "docs/testing.md", "revokes a lease, handlers run until they notice it"}
 	limitLostLeases  = limit{"lost leases", "docs/wire-format.md", "some restores copy records without their leases"}
-	limitOffsets     = limit{"only offsets", "docs/checkpoint-store.md", "The store cannot compare offsets"}
+	limitOffsets     = limit{"only offsets", "docs/checkpoint-store.md", "an earlier ownership of the same process can move"}
 	limitRegrowth    = limit{"stream grew back", "docs/positions.md", "has grown back before the consumer looks"}
 	limitLostEvents  = limit{"lost events", "docs/positions.md", "It first handles the old events that it has read"}
 	limitPassed      = limit{"passed by a reset", "docs/exactly-once.md", "does not deliver what a reset has jumped over"}

@@ -273,7 +273,7 @@ func orPanic(err error) error {
 
 // failed records that something has failed in the member's run of a partition.
 func (m *member) failed(p *partition) {
-	m.hasFailed = true
+	m.hasFailedIn[p] = true
 	if p.owner == m && p.failedAt == 0 {
 		p.failedAt = m.process.w.now()
 	}

@@ -36,8 +36,8 @@ type group struct {
 	stated   map[string]groups.MemberRecord
 	assigned map[string][]string
 
-	revived      map[string]bool // see hasRevived
-	stopWatching context.CancelFunc
+	beforeRestore map[string]string // the records, as they would be without the latest restore of etcd; or nil
+	stopWatching  context.CancelFunc
 
 	revision   int64 // of the change that is being checked
 	writtenAt  time.Duration
@@ -99,6 +99,8 @@ type partition struct {
 	takenAway spans // by an operator
 	editedAt  int64 // the revision of the snapshot from which an operator has last changed its checkpoint
 	calls     []*call
+
+	wasOwnedAtEdit bool // in the snapshot of the latest edit that an operator has sent
 
 	// One of these is set, or none.
 	log  *eventLog
@@ -167,8 +169,7 @@ func (g *group) watch(from int64) {
 
 // load replaces the copy of etcd with the records of a backup.
 func (g *group) load(kvs []*mvccpb.KeyValue) {
-	before := maps.Clone(g.records)
-	g.revived = make(map[string]bool)
+	g.beforeRestore = maps.Clone(g.records)
 
 	clear(g.records)
 	clear(g.stated)
@@ -183,7 +184,6 @@ func (g *group) load(kvs []*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		key, value := strings.TrimPrefix(string(kv.Key), g.prefix), string(kv.Value)
 		g.records[key] = value
-		g.revived[key] = before[key] != value
 
 		switch kind, name, _ := strings.Cut(key, "/"); kind {
 		case "member":
@@ -226,7 +226,7 @@ func (m *member) list(context.Context) (ids []string, _ error) {
 
 	for _, p := range filter(m.group.partitions, m.lists) {
 		ids = append(ids, p.id)
-		m.everListed[p.id] = true
+		m.listedAt[p.id] = cmp.Or(m.listedAt[p.id], m.process.w.now()+1)
 	}
 
 	return ids, nil
@@ -270,8 +270,10 @@ func (g *group) follow(events []*clientv3.Event) {
 		w.addToHistory(g.prefix + key)
 
 		before[i] = g.records[key]
-		delete(g.revived, key)
 		g.records[key] = value
+		if g.beforeRestore != nil {
+			g.beforeRestore[key] = value
+		}
 
 		// All readers ignore the copy of a failure that has no lease. The planner may never learn of it.
 		isIgnored := strings.HasPrefix(key, "report/failure/") && e.Kv.Lease == 0

@@ -25,7 +25,7 @@ func findKnownFailure(rule string, subject any) *knownFailure {
 }
 
 func knownFailures() []*knownFailure {
-	return slices.Concat(knownInStore(), knownInBalancer(), knownInConsumer(), knownInLoops())
+	return slices.Concat(knownInStore(), knownInBalancer(), knownInConsumer(), knownInLedgers(), knownInLoops())
 }
 
 // about returns a condition for subjects of one type.
@@ -58,9 +58,16 @@ func groupOf(subject any) *group {
 	return nil
 }
 
-// hasRevived reports whether a restore of etcd has changed a record with a prefix, and it was not written since.
-func (g *group) hasRevived(prefix string) bool {
-	return slices.ContainsFunc(g.keys(prefix), func(key string) bool { return g.revived[key] })
+// isRolledBack reports whether a restore of etcd has changed a record that a member keeps, and that has not written it
+// since.
+func (g *group) isRolledBack() bool {
+	keys := g.keys("member/")
+	for _, p := range g.partitions {
+		keys = append(keys, "checkpoint/"+p.id, "report/failure/"+p.id)
+	}
+
+	differs := func(key string) bool { return g.records[key] != g.beforeRestore[key] }
+	return g.beforeRestore != nil && slices.ContainsFunc(keys, differs)
 }
 
 func knownInStore() []*knownFailure {
@@ -85,7 +92,10 @@ func knownInStore() []*knownFailure {
 		{
 			// The fence rejects one call, not one reader.
 			name: "second-write-undoes-rewind", rules: []string{"rewindsStay"},
-			applies: about(func(p *partition) bool { return p.feed.writerOf(p.feed.checkpoint).of.m.program.concurrency() > 1 }),
+			applies: about(func(p *partition) bool {
+				r := p.feed.writerOf(p.feed.checkpoint)
+				return r.of.m.program.concurrency() > 1 && r.of.readers[p] != r
+			}),
 		},
 	}
 }
@@ -105,7 +115,9 @@ func knownInBalancer() []*knownFailure {
 		{
 			// Its renewals stop when the drain begins.
 			name: "drain-uses-up-grace", rules: []string{"gracesLast"},
-			applies: about(func(m *member) bool { return m.leftAt-m.process.drainedAt > tick && m.process.drainedAt > 0 }),
+			applies: about(func(m *member) bool {
+				return m.process.drainedAt > 0 && m.process.w.now() >= m.process.drainedAt+m.options.Grace
+			}),
 		},
 		{
 			// A member takes the restored record of its predecessor for a live process.
@@ -118,7 +130,9 @@ func knownInBalancer() []*knownFailure {
 		{
 			// A member's first record does not say which partitions it lacks.
 			name: "unlisted-partition-is-assigned", rules: []string{"unlistedPartitionsAreNotAssigned"},
-			applies: about(func(m *member) bool { return len(m.group.stated[m.process.name].Lacks) == 0 }),
+			applies: about(func(m *member) bool {
+				return len(m.group.stated[m.process.name].Lacks) == 0 || m.process.w.now() < m.joinedAt+2*tick
+			}),
 		},
 		{
 			// If one member lacks partitions, they never move among the others.
@@ -142,31 +156,33 @@ func knownInBalancer() []*knownFailure {
 			}),
 		},
 		{
-			// A restore brings back an older record of a running member, which does not notice that it differs.
-			name: "restore-revives-member-record", rules: []string{"partitionsAreOwned", "plansAreFair", "healthFollowsChecks"},
-			applies: func(subject any) bool { return groupOf(subject).hasRevived("member/") }, endsRun: true,
+			// If the backup has a member's lease, and etcd is back before trust ends, the member does not notice the restore.
+			name: "restore-goes-unnoticed",
+			rules: []string{
+				"partitionsAreOwned", "plansAreFair", "healthFollowsChecks", "brokenMachinesAreDrained", "groupsCatchUp",
+				"failuresAreReported", "failuresAreCleared", "reportedEventIsToBlame",
+			},
+			applies: func(subject any) bool { return groupOf(subject).isRolledBack() }, endsRun: true,
 		},
 		{
-			// The same goes for a failure that has ended since the backup.
-			name: "restore-revives-failure", rules: []string{"failuresAreCleared", "reportedEventIsToBlame"},
-			applies: about(func(p *partition) bool { return p.group.hasRevived("report/failure/" + p.id) }),
+			// A member that is assigned a partition before its source lists that waits for a second, not for the source.
+			name: "new-partition-waits-a-second", rules: []string{"handoversAreFast"},
+			applies: about(func(p *partition) bool { return p.handover.to.listedAt[p.id] > p.handover.releasedAt-tick }),
 		},
 		{
 			// The promise of 45 s omits the drain timeout.
 			name: "broken-machine-drains-slowly", rules: []string{"brokenMachinesAreDrained"},
-			applies: about(func(m *member) bool { return m.share() == 0 }),
-		},
-		{
-			// The restart of a partition with a ledger also waits for the ledger's own limit, against Options.StallLimit.
-			name: "ledger-delays-abort", rules: []string{"hungCallsLosePartition", "hungCallsFailLiveness"},
-			applies: about(func(c *call) bool {
-				return c.by.program.hasLedger() && c.hasStalled() && c.world().now() < c.abortsAt()+time.Minute+tick
+			applies: about(func(m *member) bool {
+				return m.share() == 0 && (m.hasCall() || m.process.w.now() < m.callEndedAt+tick)
 			}),
 		},
 		{
 			// The planner is told of a hung call only if that has stalled, and otherwise with the next call of the source.
 			name: "hung-call-waits-for-source", rules: []string{"hungCallsLosePartition"},
-			applies: about(func(c *call) bool { return c.p.owner != c.by || c.p.token != c.token }),
+			applies: about(func(c *call) bool {
+				w := c.world()
+				return (c.p.owner != c.by || c.p.token != c.token) && w.within(w.sourceInterval(), c, false)
+			}),
 		},
 	}
 }
@@ -181,7 +197,9 @@ func knownInConsumer() []*knownFailure {
 		{
 			// The start is stored only for a Loop, and with a ledger only after its takeover.
 			name: "latest-is-resolved-twice", rules: []string{"latestIsResolvedOnce"},
-			applies: aboutLog(func(l *eventLog) bool { return l.program().hasLedger() || !l.p.group.spec.Program.Bounds }),
+			applies: aboutLog(func(l *eventLog) bool {
+				return l.start.by != nil && (l.program().hasLedger() || !l.p.group.spec.Program.Bounds)
+			}),
 		},
 		{
 			// A run without a generation ignores the one that appears.
@@ -194,7 +212,7 @@ func knownInConsumer() []*knownFailure {
 		{
 			// With --force, an edit compares only the ownership.
 			name: "edit-undoes-checkpoint", rules: []string{"editsKeepProgress"}, endsRun: true,
-			applies: aboutLog(func(l *eventLog) bool { return l.p.lastOwner != nil }),
+			applies: aboutLog(func(l *eventLog) bool { return l.p.wasOwnedAtEdit }),
 		},
 		{
 			// A page needs three requests in a row, and a RetryAfter starts them over.
@@ -204,7 +222,7 @@ func knownInConsumer() []*knownFailure {
 		{
 			// Only an event that is named, or directly follows the checkpoint, can be skipped.
 			name: "culprit-cannot-be-skipped", rules: []string{"commandsAreAccepted"},
-			applies: aboutLog(func(l *eventLog) bool { return strings.Contains(l.refusal.Error(), "not blocked at") }),
+			applies: aboutLog(func(l *eventLog) bool { return !l.wasNamed && strings.Contains(l.refusal.Error(), "not blocked at") }),
 		},
 		{
 			// Running events count toward CheckpointCount, but do not make a checkpoint due.
@@ -240,6 +258,25 @@ func knownInConsumer() []*knownFailure {
 	}
 }
 
+func knownInLedgers() []*knownFailure {
+	return []*knownFailure{
+		{
+			// The restart of a partition with a ledger also waits for the ledger's own limit, against Options.StallLimit.
+			name: "ledger-delays-abort", rules: []string{"hungCallsLosePartition", "hungCallsFailLiveness"},
+			applies: about(func(c *call) bool {
+				return c.by.program.hasLedger() && c.hasStalled() && c.world().now() < c.abortsAt()+time.Minute+tick
+			}),
+		},
+		{
+			// After a restore of the ledger, all keys wait until the slowest call has returned.
+			name: "rewind-waits-for-slow-call", rules: []string{"healthyKeysAreNotDelayed"},
+			applies: aboutLog(func(l *eventLog) bool {
+				return l.ledgerChangedAt > l.ledgerOpenedAt && len(l.currentRun().calls) > 0
+			}),
+		},
+	}
+}
+
 func knownInLoops() []*knownFailure {
 	return []*knownFailure{
 		{
@@ -252,7 +289,7 @@ func knownInLoops() []*knownFailure {
 			name: "slow-loop-looks-healthy", rules: []string{"failuresAreReported"},
 			applies: aboutLog(func(l *eventLog) bool {
 				lp := l.currentRun().loop
-				return lp != nil && lp.previous.failedAt-lp.previous.began > time.Minute
+				return lp != nil && max(lp.previous.failedAt-lp.previous.began, l.clearedAt-lp.began) >= time.Minute
 			}),
 		},
 		{

@@ -347,6 +347,7 @@ func (c *connection) verify() error {
 		c.beginEpoch(c.generation)
 	} else {
 		c.changed = driver.ErrLedgerChanged
+		c.log.ledgerChangedAt = c.process.w.now()
 	}
 
 	return c.changed

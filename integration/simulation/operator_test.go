@@ -132,6 +132,7 @@ func (p *partition) rewrite(since *groups.Snapshot, c tenure.Checkpoint, ops ...
 
 	// The snapshot was read just now. The owner may go on until it learns of the change.
 	p.takenAway.add(w.now()-10*time.Millisecond, w.requests())
+	p.wasOwnedAtEdit = since.Ownerships[p.id].OwnerID != ""
 	if p.owner != nil {
 		p.owner.process.unaware.add(w.now(), aftermath)
 	}
@@ -261,6 +262,7 @@ func (l *eventLog) skipByHand(s step) {
 
 	c, record, err := edit.Skip(since, p.request(since), e.number)
 	if e.isOwed() && !l.covers(e) {
+		l.wasNamed = since.Failures[p.id].SequenceNumber != nil
 		l.commandsAreAccepted(err)
 	}
 

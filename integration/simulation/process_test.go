@@ -111,9 +111,9 @@ type member struct {
 	options balancer.Options
 	runner  runner
 
-	everListed map[string]bool // by its source
-	groupsList string          // the record of the partitions, when it called its source before joining
-	isHung     bool            // Its loop is blocked.
+	listedAt   map[string]time.Duration // when its source has first listed a partition
+	groupsList string                   // the record of the partitions, when it called its source before joining
+	isHung     bool                     // Its loop is blocked.
 
 	joinedAt    time.Duration
 	leftAt      time.Duration // when its lease has last ended
@@ -121,9 +121,9 @@ type member struct {
 	hasReturned bool
 
 	// For the rules about readiness.
-	hasFailed     bool // a call has
-	hasSucceeded  bool // a consumer's call has
-	mayHaveWorked bool // a call has succeeded, or all its partitions may have had an excuse
+	hasFailedIn   map[*partition]bool // a call has
+	hasSucceeded  bool                // a consumer's call has
+	mayHaveWorked bool                // a call has succeeded, or all its partitions may have had an excuse
 
 	// Its check.
 	checks, checksRunning int
@@ -207,7 +207,10 @@ func ofMachine[T any](all []T, machine int, fallback T) T {
 
 func (p *process) newMember(g *group) *member {
 	w := p.w
-	m := &member{process: p, group: g, program: g.spec.Program.with(w.release), everListed: make(map[string]bool)}
+	m := &member{
+		process: p, group: g, program: g.spec.Program.with(w.release),
+		listedAt: make(map[string]time.Duration), hasFailedIn: make(map[*partition]bool),
+	}
 	m.options = balancer.Options{
 		OwnerID:            p.name,
 		ProgramVersion:     p.id, // It tells processes with the same name apart.

@@ -42,6 +42,8 @@ type feedReader struct {
 	index int
 	start string // the listed offset
 	close context.CancelFunc
+
+	listedAt time.Duration // when that listing was sent
 }
 
 func (all *processors) addPartition(p *partition) {
@@ -83,14 +85,15 @@ func (all *processors) recordChanged(p *partition, key, _, after string) {
 	case strings.HasPrefix(key, "checkpoint/"):
 		before := f.checkpoint
 		all.load(p)
-		f.storedAt = all.g.w.now()
 
 		f.processorsMissNothing(f.checkpoint)
 		f.checkpointsDoNotGoBack(before, f.checkpoint)
 		f.rewindsStay(before, f.checkpoint)
 
-		if r := f.writerOf(f.checkpoint); r != nil {
+		f.storedAt = all.g.w.now()
+		if r := f.writerOf(f.checkpoint); r != nil && r.of != nil {
 			writer = r.of
+			writer.storedAt[p] = f.storedAt
 		}
 	}
 
@@ -163,7 +166,7 @@ func (all *processors) newRunner(m *member) (runner, error) {
 
 	pr := &processor{
 		m: m, w: all.g.w, readers: make(map[*partition]*feedReader), hasRival: make(map[*partition]bool),
-		lostAt: make(map[*partition]time.Duration),
+		lostAt: make(map[*partition]time.Duration), storedAt: make(map[*partition]time.Duration),
 	}
 	all.all = append(all.all, pr)
 
@@ -216,6 +219,8 @@ type processor struct {
 
 	hasRival  map[*partition]bool          // Another client has written a record of the partition.
 	lostAt    map[*partition]time.Duration // when a listing has shown another owner, unless it has claimed since
+	storedAt  map[*partition]time.Duration // its latest checkpoint
+	listedAt  time.Duration                // when it has last asked for the checkpoints
 	lastError error                        // that a rule has looked at
 }
 
@@ -302,6 +307,8 @@ func (pr *processor) round(ctx context.Context) {
 	}
 
 	// 3. Start a reader for each partition that it has gained.
+	pr.listedAt = pr.w.now()
+
 	var checkpoints []tenure.Checkpoint
 	if len(gained) == 0 || !pr.call(ctx, func(ctx context.Context) (err error) {
 		checkpoints, err = pr.store.ListCheckpoints(ctx, g.id)
@@ -367,6 +374,7 @@ func (pr *processor) openReader(ctx context.Context, p *partition, at tenure.Pos
 	w, f := pr.w, p.feed
 	r := f.newReader(pr)
 	r.start = at.Offset()
+	r.listedAt = pr.listedAt
 	pr.readers[p] = r
 	w.tracef("%v opens reader %d of %v after %v", pr.m, r.index, p, at)
 
@@ -395,12 +403,19 @@ func (pr *processor) write(ctx context.Context, r *feedReader, c tenure.Checkpoi
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pr.m.program.Deadline.or(time.Minute))
 	defer cancel()
 
+	sentAt := pr.w.now()
 	err := pr.store.UpdateCheckpoint(ctx, c)
 	defer pr.w.lock()()
 
 	p := pr.m.group.partition(c.PartitionID)
 	isRejected := errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict)
-	if isRejected && pr.readers[p] == r {
+
+	switch {
+	case err == nil:
+		pr.w.after(tick, func() { pr.acknowledgedWritesAreStored(p, sentAt) })
+	case !isRejected:
+		pr.callsFailOnlyAtDeadline(ctx, err)
+	case pr.readers[p] == r:
 		pr.closeReader(p, err)
 	}
 }

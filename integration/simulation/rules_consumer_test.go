@@ -157,7 +157,7 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 // A partition that keeps failing says so, which "tenure partition list" shows.
 func (l *eventLog) failuresAreReported() {
 	if r := l.currentRun(); (len(r.failing) > 0 && r.succeededAt < l.world().now()-tick) || r.loop.keepsFailing() {
-		l.p.expectf(l.world().within(time.Minute, r, l.p.isReported()), "%v reports nothing", l.p.owner)
+		l.p.expectf(l.world().within(time.Minute, [2]any{r, l.skips}, l.p.isReported()), "nothing is reported")
 	}
 }
 
@@ -211,10 +211,10 @@ func (c *eventCall) attemptsAreLimited(e *event) {
 	}
 }
 
-// Event.Attempt follows the failures that must count, and exceeds none that may. After the first, an event is alone.
+// Event.Attempt follows the failures that must count, and omits transient ones. After the first, an event is alone.
 func (c *eventCall) attemptsAreNumbered(one delivered) {
 	e := one.Value
-	isTooHigh := one.Attempt > e.callsAlone+1
+	isTooHigh := one.Attempt > e.callsAlone-e.transients+1
 	isTooLow := one.Attempt <= min(len(e.attempts), c.by.program.SkipAfter-1)
 	c.expectf(!isTooLow && !isTooHigh && (one.Attempt == 1 || c.isAlone()), "%v is attempt %d", e, one.Attempt)
 }
@@ -278,7 +278,7 @@ func (l *eventLog) streamsGetSequenceNumbers(at tenure.Position) {
 // "Latest" is not resolved again once the group has begun, because the events in between would be lost.
 func (l *eventLog) latestIsResolvedOnce(after int64) {
 	lost := find(l.events, func(e *event) bool { return e.isOwed() && e.number <= after })
-	l.p.expectf(l.start.by == nil || lost == nil || l.p.mayForget(l.start, 0), "it starts after %v", lost)
+	l.p.expectf(lost == nil || (l.start.by != nil && l.p.mayForget(l.start, 0)), "it starts after %v", lost)
 }
 
 // A run's readers, events and record all have one generation.

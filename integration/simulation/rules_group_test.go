@@ -120,26 +120,30 @@ func (p *partition) handoversAreFast(h *handover) {
 	// If an assignment is written between a newcomer's first read and its watch, etcd delivers it only when it next
 	// catches up with such watches, which it does every 100 ms.
 	isJoining := h.releasedAt-h.to.joinedAt < 50*time.Millisecond
-	p.expectf(h.took <= 100*time.Millisecond || h.wasAwaited || w.excuses(limitRestart, h.to.hasFailed) ||
+	p.expectf(h.took <= 100*time.Millisecond || h.wasAwaited || w.excuses(limitRestart, h.to.hasFailedIn[p]) ||
 		w.excuses(limitOtherChange, isJoining), "%v has not claimed it for %v", h.to, h.took)
 }
 
 // A member is not assigned a partition that the group had before it joined, and that its source has never listed.
 func (m *member) unlistedPartitionsAreNotAssigned(id string) {
 	if m.isPresent() && m.group.spec.Kind != kindJob && strings.Contains(m.groupsList, strconv.Quote(id)) {
-		m.expectf(m.everListed[id], "it is assigned %s", id)
+		m.expectf(m.listedAt[id] > 0, "it is assigned %s", id)
 	}
 }
 
 // No call belongs to a claim that came after the pause of its partition, or to a partition that was never listed.
 func (c *call) barredPartitionsDoNotStart() {
 	c.expectf(!c.p.isPaused() || c.token < c.p.pauseRevision, "it was claimed after the pause")
-	c.expectf(c.by.everListed[c.p.id] || c.p.part != nil, "its source has never listed it")
+	c.expectf(c.by.listedAt[c.p.id] > 0 || c.p.part != nil, "its source has never listed it")
 }
 
-// A call that ignores the end of its context does not keep its partition from another member.
+// A stalled call is canceled. One that ignores that does not keep its partition from another member.
 func (p *partition) hungCallsLosePartition() {
 	for _, c := range p.calls {
+		if c.hasStalled() {
+			c.expectf(c.world().within(tick, c, isClosed(c.ctx.Done())), "it outlasts the stall limit")
+		}
+
 		if isClosed(c.ctx.Done()) && c.slack != never && c.by.isPresent() && p.hasTaker() {
 			isDone := (!c.by.isAssigned(p) && p.owner != c.by) || p.group.awaitsNewcomers()
 			c.expectf(c.world().within(stallGrace+10*time.Second, c, isDone), "it keeps the partition: %v", p.group)

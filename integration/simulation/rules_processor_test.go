@@ -15,10 +15,10 @@ import (
 // lost. The write of a rival may reach the model after the result that it has caused, so this is called later.
 func (pr *processor) readersCloseOnlyForRivals(p *partition, cause error) {
 	pr.lastError = cause
-	pr.m.expectf(pr.hasRival[p] || pr.w.wasRolledBack(0), "it has lost %v: %v", p, cause)
+	pr.m.expectf(pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute), "it has lost %v: %v", p, cause)
 }
 
-// A listing or a claim fails only if its context is canceled, or etcd is full. A lost claim is no error.
+// Rejected checkpoints aside, a call fails only if its context is canceled, or etcd is full.
 func (pr *processor) callsFailOnlyAtDeadline(ctx context.Context, err error) {
 	isTimeout := ctx.Err() != nil && errors.Is(err, ctx.Err())
 	pr.m.expectf(err == nil || isTimeout || strings.Contains(err.Error(), "space"), "a call returns: %v", err)
@@ -30,6 +30,11 @@ func (pr *processor) lostPartitionsStayLost(p *partition) {
 	pr.m.expectf(lostAt == 0 || pr.w.now() < lostAt+time.Second, "it owns %v, which it lost at %v", p, lostAt)
 }
 
+// A checkpoint that is acknowledged was stored, or replaced by a concurrent one. This is called a little later.
+func (pr *processor) acknowledgedWritesAreStored(p *partition, sentAt time.Duration) {
+	pr.m.expectf(pr.storedAt[p] >= sentAt || pr.w.wasRolledBack(sentAt), "that of %v at %v is missing", p, sentAt)
+}
+
 // A checkpoint covers only events that were handled.
 func (f *feed) processorsMissNothing(at tenure.Position) {
 	f.p.expectf(numberOf(at) < f.firstUnhandled(), "the checkpoint at %v covers %d", at, f.firstUnhandled())
@@ -39,7 +44,8 @@ func (f *feed) processorsMissNothing(at tenure.Position) {
 func (f *feed) checkpointsDoNotGoBack(before, after tenure.Position) {
 	by, last := f.writerOf(after), f.writerOf(before)
 	if by != nil && by.of != nil && (last == nil || last.of != by.of) {
-		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, !after.HasSequenceNumber()),
+		isLeftOver := !after.HasSequenceNumber() && by.listedAt <= f.storedAt
+		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, isLeftOver),
 			"%v follows %v", after, before)
 	}
 }

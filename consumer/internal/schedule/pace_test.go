@@ -180,8 +180,8 @@ func (p *pace) outagesCountOnlyOldest(c *Call[entry]) {
 }
 
 // An idle scheduler retries each event within a minute, and in an outage one of them every 8 s. This is called if it
-// has no call in progress, and starts none.
-func (p *pace) retriesAreTimely() {
+// has no call in progress, and starts none. due is when it wants to be asked again.
+func (p *pace) retriesAreTimely(due time.Time) {
 	now := p.history.now
 	if now.Sub(p.retriedAt) < p.config.RetryDelay {
 		return
@@ -189,7 +189,7 @@ func (p *pace) retriesAreTimely() {
 
 	for seq, failed := range p.waiting {
 		isProbeDue := p.isInOutage() && failed.mayProbe && now.Sub(p.failedAt) > 8*time.Second
-		if isProbeDue || now.Sub(failed.at) > time.Minute {
+		if isProbeDue || due.IsZero() || due.Sub(failed.at) > time.Minute {
 			p.history.failf("%d is not retried, %v after its failure", seq, now.Sub(failed.at))
 		}
 	}

@@ -357,7 +357,7 @@ func (o *owner) call() {
 	switch c := o.Next(o.now, limit, o.IntN(6)); {
 	case c == nil:
 		if limit > 0 && len(o.running) == 0 {
-			o.pace.retriesAreTimely()
+			o.pace.retriesAreTimely(o.Due(o.now))
 		}
 	case !slices.IsSortedFunc(c.Events, func(a, b entry) int { return int(a.seq - b.seq) }):
 		o.failf("the events of a call are not in order: %v", c.Events)
