@@ -746,7 +746,9 @@ func (l *eventLog) reportedEvent() *event {
 
 // startAfter records that an owner without a checkpoint has resolved "latest" to a number.
 func (l *eventLog) startAfter(m *member, token, number int64) {
-	if !m.program.Latest || !l.wasNew || token != l.p.token || l.hasSnapshots() || l.p.isFenced(m, token) {
+	// To a group that has never listed it, a partition is an added one, whose checkpoint precedes the first claim.
+	isFirst := l.wasNew || l.awaitsStart
+	if !m.program.Latest || !isFirst || token != l.p.token || l.hasSnapshots() || l.p.isFenced(m, token) {
 		return
 	}
 
