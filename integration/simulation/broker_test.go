@@ -394,8 +394,11 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 	case !at.IsZero():
 		l.startAfter(s.m, r.token, r.after)
 	case s.m.program.Latest:
-		// The consumer learns of this choice only from the first event.
+		// The consumer learns of this choice only from the first event. But what an earlier reader has got is lost now.
 		r.after = l.next - 1
+		if l.start.by != nil && slices.ContainsFunc(l.events, (*event).isOwed) {
+			l.startAfter(s.m, r.token, r.after)
+		}
 	}
 
 	if s.m.program.Blocks {

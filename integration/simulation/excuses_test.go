@@ -85,10 +85,10 @@ func (p *partition) isAwaited() bool {
 		w.excuses(limitEarlyReset, p.part != nil && p.part.wasResetRightAway())
 }
 
-// turns returns how long a good event may need to get out of a failing batch, if the retries of other keys run into the
-// stall limit. The batch fails three times as a whole, is halved up to four times, and waits for its turn each time.
+// turns returns how long a good event that has failed may wait, if the retries of other keys run into the stall limit.
+// A batch fails three times as a whole, is halved up to four times, and waits for its turn each time.
 func (p *partition) turns() time.Duration {
-	if p.log == nil || p.log.program().batchSize() == 1 {
+	if p.log == nil {
 		return 0
 	}
 

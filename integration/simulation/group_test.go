@@ -536,6 +536,14 @@ func (m *member) isAssigned(p *partition) bool {
 	return slices.Contains(m.group.assigned[m.process.name], p.id)
 }
 
+// isUnplanned reports whether the member has no assignment. After a lost lease, it follows its last one meanwhile.
+func (m *member) isUnplanned() bool { return m.group.records["assignment/"+m.process.name] == "" }
+
+// kept returns the partitions that the member owns, and has no reason to release.
+func (m *member) kept() []*partition {
+	return filter(m.owned(), func(p *partition) bool { return m.isAssigned(p) || m.isUnplanned() })
+}
+
 // share returns the number of partitions that are assigned to the member.
 func (m *member) share() int { return len(m.group.assigned[m.process.name]) }
 

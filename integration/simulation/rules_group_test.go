@@ -180,7 +180,7 @@ func (p *partition) movesHaveCause(from string) {
 // The planner does not keep changing its mind while its input stays the same.
 func (g *group) plansDoNotFlap() {
 	if len(g.w.groups) == 1 && g.balancesByCount() {
-		g.expectf(g.reassigned <= 3*len(g.stated)+4, "%d assignments have changed", g.reassigned)
+		g.expectf(g.reassigned <= 3*len(g.keys("assignment/"))+maxMachines, "%d assignments have changed", g.reassigned)
 	}
 }
 
@@ -231,7 +231,7 @@ func (p *partition) controlsAreObeyed() {
 	pinned := g.named(decode[groups.Control](g.records["control/pin/"+p.id]).OwnerID)
 	isPinnedElsewhere := pinned != nil && pinned != p.owner && pinned.couldTake(p)
 	if p.isPaused() || g.hasControl(groups.Drain, p.owner.process.name) || isPinnedElsewhere || !p.owner.lists(p) {
-		mayWait := isPinnedElsewhere && g.awaitsNewcomers()
+		mayWait := (isPinnedElsewhere || p.owner.isUnplanned()) && g.awaitsNewcomers()
 		p.expectf(w.within(w.drainTimeout()+5*time.Second, [2]any{p, p.owner}, mayWait), "%v keeps it: %v", p.owner, g)
 	}
 }
@@ -301,7 +301,7 @@ func (g *group) checkErrorsStayPrivate(key, value string) {
 // A member with partitions is ready only after a success, so that a bad release stops at its first pod. For a plain
 // handler, 5 s without a failure count too, and for a consumer, having nothing to do in all its partitions.
 func (m *member) failingMembersAreNotReady() {
-	w, kept := m.process.w, filter(m.owned(), m.isAssigned)
+	w, kept := m.process.w, m.kept()
 
 	switch m.group.spec.Kind {
 	case kindPlain:
