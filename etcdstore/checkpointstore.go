@@ -157,22 +157,22 @@ type processorGroup struct {
 	owner string        // the owner ID of the latest claim that had one
 	round time.Duration // the length of the Processor's round, as measured by the latest renewal
 
-	hub      string // the latest result of options.Generation that was not ""
+	hub      string // the latest result of options.Generation
 	hubAsked bool   // whether it has been called
 
-	// absent is the fence of all partitions without a reader. They had no checkpoint in any listing, but a listing may
+	// absent is the arbiter of all partitions without a reader. They had no checkpoint in any listing, but a listing may
 	// still have opened them. It is nil before the first listing.
-	absent *fence
+	absent *arbiter
 }
 
 // reader stands for all readers that the process has, or has had, for one partition. It outlives renewals, lost leases,
 // and the loss of the partition.
 type reader struct {
 	state     readerState
-	fence     fence              // decides which of their checkpoints may be written
+	arbiter   arbiter            // decides which of their checkpoints may be written
 	ownership processorOwnership // zero before the first claim
 
-	// unowned is held during a write without a claim, so that the fence sees what each one has read, in order.
+	// unowned is held during a write without a claim, so that the arbiter sees what each one has read, in order.
 	unowned *semaphore.Weighted
 }
 
@@ -199,7 +199,7 @@ const (
 type readerInput int
 
 const (
-	triedToWrite      readerInput = iota // the process has passed a checkpoint to the fence
+	triedToWrite      readerInput = iota // the process has passed a checkpoint to the arbiter
 	wroteWithoutClaim                    // a checkpoint was stored, and the process has never claimed the partition
 	gotOwner                             // this process or another one has claimed the partition
 )
@@ -234,14 +234,15 @@ func (g *processorGroup) reader(id string) *reader {
 
 		// Earlier listings showed no checkpoint for the partition, and may have started a reader.
 		if g.absent != nil {
-			g.readers[id].fence = *g.absent
+			g.readers[id].arbiter = *g.absent
 		}
 	}
 
 	return g.readers[id]
 }
 
-// askHub identifies a group's event hub. If the hub does not respond, it returns the last known result, or "".
+// askHub identifies a group's event hub. If the hub does not respond, it returns "". An earlier result would not do: if
+// the hub has been recreated since, we would take the current hub's checkpoints for those of a deleted one.
 func (cs *CheckpointStore) askHub(ctx context.Context, name tenure.Group) string {
 	if cs.options.Generation == nil {
 		return ""
@@ -254,11 +255,9 @@ func (cs *CheckpointStore) askHub(ctx context.Context, name tenure.Group) string
 
 	g := cs.group(name)
 	g.hubAsked = true
-	if hub != "" {
-		g.hub = hub
-	}
+	g.hub = hub
 
-	return g.hub
+	return hub
 }
 
 // knownHub is askHub, but asks only once.

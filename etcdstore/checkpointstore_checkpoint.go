@@ -17,8 +17,8 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-// ListCheckpoints returns the group's checkpoints, at most one per partition. It logs and omits corrupt ones, whose
-// partitions cannot be claimed.
+// ListCheckpoints returns the group's checkpoints, at most one per partition. It logs a corrupt one, and lists it as
+// the position before the first event. Its partition cannot be claimed.
 //
 // Call it after claiming a partition and before starting its reader. The store assumes that a reader may start at each
 // listed checkpoint, and at the default position in the other partitions.
@@ -39,20 +39,19 @@ func (cs *CheckpointStore) ListCheckpoints(ctx context.Context, group tenure.Gro
 
 	checkpoints := make([]tenure.Checkpoint, 0, len(kvs))
 	found := make(map[string]sighting, len(kvs))
+	prefix := cs.session.Keys.Key(name, record.KindCheckpoint, "")
 	for _, kv := range kvs {
-		_, _, id, err := cs.session.Keys.Parse(string(kv.Key))
-		var c tenure.Checkpoint
-		if err == nil {
-			found[id] = cs.sightingOf(kv)
-			c, err = record.ReadCheckpoint(group, id, kv)
-		}
-
+		id, err := record.UnescapeSegment(string(kv.Key[len(prefix):]))
 		if err != nil {
 			cs.logCorrupt(record.Corrupt(kv, err))
 			continue
 		}
 
-		checkpoints = append(checkpoints, cs.startIn(hub, c))
+		var c tenure.Checkpoint
+		c, found[id], err = cs.decode(kv)
+		c.Group = group
+		c.PartitionID = id
+		checkpoints = append(checkpoints, cs.toListed(cs.startIn(hub, c), err))
 	}
 
 	cs.mu.Lock()
@@ -72,7 +71,7 @@ func (cs *CheckpointStore) ListCheckpoints(ctx context.Context, group tenure.Gro
 
 	// In all other partitions, a reader may now start at the default position.
 	if g.absent == nil {
-		g.absent = &fence{}
+		g.absent = &arbiter{}
 	}
 
 	g.absent.list(sighting{}, hub)
@@ -108,37 +107,46 @@ func (cs *CheckpointStore) getCheckpoint(
 	return c, kv, nil
 }
 
-// sightingOf describes a checkpoint's record, which may be nil or corrupt.
-func (cs *CheckpointStore) sightingOf(kv *mvccpb.KeyValue) sighting {
-	c, id, err := record.DecodeCheckpoint(kv.GetValue())
+// decode decodes a checkpoint's record. The sighting is valid even if the record is corrupt.
+func (cs *CheckpointStore) decode(kv *mvccpb.KeyValue) (tenure.Checkpoint, sighting, error) {
+	c, id, err := record.DecodeCheckpoint(kv.Value)
 	if err != nil {
-		return sighting{revision: kv.GetModRevision()}
+		return tenure.Checkpoint{}, sighting{revision: kv.ModRevision}, record.Corrupt(kv, err)
 	}
 
-	return sighting{position: c.Position, revision: kv.ModRevision, isOwn: cs.session.IsOwn(id)}
+	return c, sighting{position: c.Position, revision: kv.ModRevision, isOwn: cs.session.IsOwn(id)}, nil
 }
 
-// versions returns the version of each fence of a group, by partition ID. Call it before a listing is sent.
+// sightingOf describes a checkpoint's record, which may be nil or corrupt.
+func (cs *CheckpointStore) sightingOf(kv *mvccpb.KeyValue) (s sighting) {
+	if kv != nil {
+		_, s, _ = cs.decode(kv)
+	}
+
+	return s
+}
+
+// versions returns the version of each arbiter of a group, by partition ID. Call it before a listing is sent.
 func (cs *CheckpointStore) versions(name tenure.Group) map[string]int {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 
 	versions := make(map[string]int)
 	for id, r := range cs.group(name).readers {
-		versions[id] = r.fence.version()
+		versions[id] = r.arbiter.version()
 	}
 
 	return versions
 }
 
-// list shows a partition's fence a listed checkpoint. before is the result of versions. The caller must hold the mutex.
+// list shows a partition's arbiter a listed checkpoint. before is the result of versions. The caller must hold the mutex.
 func (cs *CheckpointStore) list(g *processorGroup, id string, s sighting, hub string, before map[string]int) {
-	// Suppose that etcd lists checkpoint 10, and before the response arrives, a claim shows the fence 20. The fence would
-	// take the 10 for a reset. So if the fence has changed since the listing was sent, only the listing's hub counts.
+	// Suppose that etcd lists checkpoint 10, and before the response arrives, a claim shows the arbiter 20. The arbiter would
+	// take the 10 for a reset. So if the arbiter has changed since the listing was sent, only the listing's hub counts.
 	version, existed := before[id]
-	if r := g.readers[id]; r != nil && (!existed || version != r.fence.version()) {
+	if r := g.readers[id]; r != nil && (!existed || version != r.arbiter.version()) {
 		if hub == g.hub {
-			r.fence.listStale(hub)
+			r.arbiter.listStale(hub)
 		}
 
 		return
@@ -151,29 +159,29 @@ func (cs *CheckpointStore) list(g *processorGroup, id string, s sighting, hub st
 	// A Processor lists all checkpoints to open one partition. It does not open those that it has lost. But the process
 	// may have gone on to read this one without a claim, and must not stay rejected then.
 	isLost := r.ownership.claim != nil && !r.ownership.isKept()
-	needsListing := r.fence.isNewHub(hub) || r.fence.state == stranded
+	needsListing := r.arbiter.isNewHub(hub) || r.arbiter.state == stranded
 	if isLost && !needsListing {
 		return
 	}
 
 	// An earlier listing had no checkpoint, so a reader without a claim may have started at the latest event. Nothing
 	// shows that this checkpoint moves it back.
-	isFirstCheckpoint := r.fence.known.IsZero() && !s.position.IsZero() && !s.isOwn
+	isFirstCheckpoint := r.arbiter.known.IsZero() && !s.position.IsZero() && !s.isOwn
 	mayReadUnclaimed := r.ownership.claim == nil && g.absent != nil
 	if mayReadUnclaimed && isFirstCheckpoint {
-		r.fence.lowerCeiling(tenure.Position{})
+		r.arbiter.lowerCeiling(tenure.Position{})
 	}
 
 	// In Go, a process that never claims is usually a service that sets positions, so each listing shows what it is about
 	// to replace. If it is a reader after all, the ceiling keeps it from undoing a reset backwards, which needs sequence
 	// numbers. Behind the gateway it is usually a reader, and must learn of any reset.
-	if cs.mayRewind(r) && !cs.isGateway && areComparable(s.position, r.fence.known) {
-		r.fence.see(s, foundOwners)
+	if cs.mayRewind(r) && !cs.isGateway && areComparable(s.position, r.arbiter.known) {
+		r.arbiter.see(s, foundOwners)
 	}
 
-	r.fence.list(s, hub)
-	if cs.mayRewind(r) && r.fence.state == starting {
-		r.fence.floor = floor{}
+	r.arbiter.list(s, hub)
+	if cs.mayRewind(r) {
+		r.arbiter.allowRewind()
 	}
 }
 
@@ -204,7 +212,7 @@ func (cs *CheckpointStore) mayRewind(r *reader) bool {
 func (cs *CheckpointStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
 	at.Group = record.FoldGroup(at.Group)
 
-	// An invalid checkpoint must not reach the fence, which would take it for a reader's and report its one conflict.
+	// An invalid checkpoint must not reach the arbiter, which would take it for a reader's and report its one conflict.
 	if err := cs.store.validateCheckpoint(at); err != nil {
 		return err
 	}
@@ -226,7 +234,8 @@ func (cs *CheckpointStore) UpdateCheckpoint(ctx context.Context, at tenure.Check
 		// process may still own the partition then, so try again under the next claim.
 		isReplaced, claimErr := cs.claimAgain(ctx, r, claim, time.Now())
 		if claimErr != nil {
-			return errors.Join(err, claimErr)
+			// err says that the claim is lost, but nothing shows that the partition is.
+			return claimErr
 		}
 
 		// The Processor has released the partition, or the record was deleted, while the program is still handling events.
@@ -253,7 +262,7 @@ func (cs *CheckpointStore) readerAndClaim(at tenure.Checkpoint) (*reader, *Claim
 }
 
 // writeUnder writes a checkpoint under a claim. If hasEnded is true, nothing was written because the claim has ended or
-// the checkpoint has changed. The next claim then shows the fence what has happened.
+// the checkpoint has changed. The next claim then shows the arbiter what has happened.
 func (cs *CheckpointStore) writeUnder(
 	ctx context.Context, r *reader, claim *Claim, at tenure.Checkpoint,
 ) (hasEnded bool, err error) {
@@ -262,9 +271,9 @@ func (cs *CheckpointStore) writeUnder(
 	}
 
 	cs.mu.Lock()
-	at.Position = cs.withHub(at, &r.fence)
+	at.Position = cs.withHub(at, &r.arbiter)
 	err = cs.admit(r, at)
-	changes := r.fence.changes
+	changes := r.arbiter.changes
 	cs.mu.Unlock()
 
 	if err != nil {
@@ -279,18 +288,18 @@ func (cs *CheckpointStore) writeUnder(
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 
-	r.fence.store(at.Position, changes)
+	r.arbiter.store(at.Position, changes)
 
 	return false, nil
 }
 
 // withHub returns a checkpoint's position with the hub that its reader has opened. The caller must hold the mutex.
-func (cs *CheckpointStore) withHub(at tenure.Checkpoint, f *fence) tenure.Position {
+func (cs *CheckpointStore) withHub(at tenure.Checkpoint, a *arbiter) tenure.Position {
 	if at.Position.Generation() != "" || cs.options.Generation == nil {
 		return at.Position
 	}
 
-	return at.Position.WithGeneration(cmp.Or(f.hub, cs.group(at.Group).hub, f.known.Generation()))
+	return at.Position.WithGeneration(cmp.Or(a.hub, cs.group(at.Group).hub, a.known.Generation()))
 }
 
 // admit returns an error if a reader may not write a checkpoint. The caller must hold the mutex.
@@ -298,14 +307,14 @@ func (cs *CheckpointStore) admit(r *reader, at tenure.Checkpoint) error {
 	r.state = r.state.next(triedToWrite)
 
 	// The reader's hub is gone. Only a listing starts one at the new hub's first event.
-	if !isSameHub(r.fence.hub, cs.group(at.Group).hub) {
+	if !isSameHub(r.arbiter.hub, cs.group(at.Group).hub) {
 		return fmt.Errorf("%w: the event hub of partition %.128q has been recreated: close the reader, and start again at "+
 			"the listed checkpoint", tenure.ErrOwnershipLost, at.PartitionID)
 	}
 
-	switch r.fence.admit(at.Position) {
+	switch r.arbiter.admit(at.Position) {
 	case belowFloor:
-		return errMovesBack(at, r.fence.floor.at)
+		return errMovesBack(at, r.arbiter.floor.at)
 	case incomparable:
 		return fmt.Errorf("%w: the checkpoint of partition %.128q has changed since its reader started, and cannot be "+
 			"compared with this one: close the reader, and start again at the listed checkpoint", tenure.ErrOwnershipLost,
@@ -390,21 +399,18 @@ func (cs *CheckpointStore) replaceUnowned(ctx context.Context, r *reader, at ten
 	}
 
 	// A reader that is older than the store has opened the hub of its earlier checkpoints, not necessarily today's.
-	if r.state != readerTool && r.fence.hub == "" {
-		r.fence.hub = found.position.Generation()
+	if r.state != readerTool {
+		r.arbiter.assumeHub(found.position.Generation())
 	}
 
-	r.fence.see(found, foundOwners)
+	r.arbiter.seeUnowned(found)
 
-	// Only an owner's new reader passes a floor. This process may be a former owner, whatever it has listed.
-	r.fence.floor.hasListed = false
-
-	at.Position = cs.withHub(at, &r.fence)
+	at.Position = cs.withHub(at, &r.arbiter)
 	if r.state != readerTool {
 		err = cs.admit(r, at)
 	}
 
-	changes := r.fence.changes
+	changes := r.arbiter.changes
 	cs.mu.Unlock()
 
 	if err != nil {
@@ -435,7 +441,7 @@ func (cs *CheckpointStore) replaceUnowned(ctx context.Context, r *reader, at ten
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 
-	r.fence.store(at.Position, changes)
+	r.arbiter.store(at.Position, changes)
 	if r.ownership.claim == nil && r.state != readerTool {
 		r.state = r.state.next(wroteWithoutClaim)
 		cs.startBackground()

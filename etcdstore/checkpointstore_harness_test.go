@@ -192,7 +192,7 @@ func (p *processor) checkpointAt(position tenure.Position) tenure.Checkpoint {
 	return tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: position}
 }
 
-// storedCheckpoint reads the checkpoint from etcd. Unlike listCheckpoints, it tells the fence nothing.
+// storedCheckpoint reads the checkpoint from etcd. Unlike listCheckpoints, it tells the arbiter nothing.
 func (p *processor) storedCheckpoint() tenure.Checkpoint {
 	p.t.Helper()
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -40,12 +41,8 @@ func (o *processorOwnership) isKept() bool {
 		return false
 	}
 
-	// It was relinquished.
-	if o.claim.Record().OwnerID == "" {
-		return false
-	}
-
-	return !errors.Is(o.claim.Err(), tenure.ErrOwnershipLost)
+	// A claim keeps only the first reason for its end. If another owner has come after a lost lease, only the store knows.
+	return !errors.Is(o.claim.Err(), tenure.ErrOwnershipLost) && o.claim.store.keepsFor(o.claim)
 }
 
 // isValidFor reports whether the claim can be trusted, and is the given owner's.
@@ -114,17 +111,10 @@ func (cs *CheckpointStore) listOwnership(
 	}
 	defer leave()
 
-	// After a lost lease, the process's records may be missing until the store has reclaimed them. The Processor would
-	// conclude that it has lost its partitions.
-	if _, err := cs.session.Term(ctx); err != nil {
-		return nil, at, err
-	}
-
 	prefix := cs.session.Keys.Key(group, record.KindOwnership, "")
-	response, err := cs.session.Txn.Commit(ctx, nil, []clientv3.Op{
+	response, err := cs.readInOneTerm(ctx,
 		clientv3.OpGet(prefix, clientv3.WithPrefix()),
-		clientv3.OpGet(cs.session.Keys.Key(group, record.KindProcessor, ""), clientv3.WithPrefix()),
-	}, nil)
+		clientv3.OpGet(cs.session.Keys.Key(group, record.KindProcessor, ""), clientv3.WithPrefix()))
 	if err != nil {
 		return nil, at, err
 	}
@@ -151,6 +141,22 @@ func (cs *CheckpointStore) listOwnership(
 	cs.date(listed, at, response.Responses[1].GetResponseRange().GetKvs())
 
 	return listed, at, nil
+}
+
+// readInOneTerm returns records that were read while the lease was trusted. If that expires before or during a read, the
+// process's records are missing until the store has reclaimed them, and the Processor would close its readers.
+func (cs *CheckpointStore) readInOneTerm(ctx context.Context, reads ...clientv3.Op) (txn.Result, error) {
+	for {
+		term, err := cs.session.Term(ctx)
+		if err != nil {
+			return txn.Result{}, err
+		}
+
+		response, err := cs.session.Txn.Commit(ctx, nil, reads, nil)
+		if err != nil || term.Err() == nil {
+			return response, err
+		}
+	}
 }
 
 // processorBatch identifies claims that are sent together. A call nearly always has only one.
@@ -337,9 +343,9 @@ func (cs *CheckpointStore) grant(ctx context.Context, claim *Claim) (bool, error
 	previous := cs.ownershipOf(at).claim
 	cs.mu.Unlock()
 
-	var first fence
+	var first arbiter
 	if previous == nil {
-		first = cs.firstFence(ctx, claim)
+		first = cs.firstArbiter(ctx, claim)
 	}
 
 	isUsable := true
@@ -356,10 +362,8 @@ func (cs *CheckpointStore) grant(ctx context.Context, claim *Claim) (bool, error
 	case claim == previous:
 		// A confirmed renewal has not read the checkpoint.
 	case previous == nil && r.state == readerIdle:
-		// The process has at most listed the checkpoint while it opened other partitions, so the fence starts afresh. Its
-		// version must still increase, or a listing that is in flight would count as up to date.
-		first.changes += r.fence.version() + 1
-		r.fence = first
+		// The process has at most listed the checkpoint while it opened other partitions, so the arbiter starts afresh.
+		r.arbiter.replaceWith(first)
 	default:
 		// This also happens if the claim is not granted: prepareStart may have rewritten another owner's checkpoint, which
 		// the next claim would take for our own.
@@ -378,30 +382,21 @@ func (cs *CheckpointStore) grant(ctx context.Context, claim *Claim) (bool, error
 	return true, nil
 }
 
-// firstFence returns the fence for the store's first claim of a partition.
-func (cs *CheckpointStore) firstFence(ctx context.Context, claim *Claim) fence {
+// firstArbiter returns the arbiter for the store's first claim of a partition.
+func (cs *CheckpointStore) firstArbiter(ctx context.Context, claim *Claim) arbiter {
 	found := startOf(claim)
-
-	f := fence{known: found.position, foreign: found.revision}
 	if !cs.options.UnknownReaders {
-		return f
+		return newArbiter(found)
 	}
-
-	f.floor.at = found.position
 
 	// Readers may be open already. Their process lists no checkpoints, so the store has not yet asked for the hub.
-	f.hub = cmp.Or(found.position.Generation(), cs.knownHub(ctx, claim.Record().Group))
-
-	// The store knows nothing of these readers, so one of them may not have seen another writer's checkpoint.
+	hub := cmp.Or(found.position.Generation(), cs.knownHub(ctx, claim.Record().Group))
 	start, _, _ := claim.StartCheckpoint()
-	if found.revision != 0 && start.OwnerID != claim.Record().OwnerID {
-		f.state = overtaken
-	}
 
-	return f
+	return newArbiterForOpenReaders(found, hub, start.OwnerID == claim.Record().OwnerID)
 }
 
-// see shows the fence the checkpoint that a new claim has found.
+// see shows the arbiter the checkpoint that a new claim has found.
 func (r *reader) see(claim *Claim) {
 	// If the claim has replaced our previous one, no other owner came in between. But while a partition is relinquished,
 	// a reader without a claim may have advanced it.
@@ -411,7 +406,7 @@ func (r *reader) see(claim *Claim) {
 		change = foundEdit
 	}
 
-	r.fence.see(startOf(claim), change)
+	r.arbiter.see(startOf(claim), change)
 }
 
 // startOf returns the checkpoint that a claim has found.

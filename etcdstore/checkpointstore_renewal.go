@@ -127,9 +127,9 @@ func (cs *CheckpointStore) date(listed []tenure.Ownership, now time.Time, proces
 func (cs *CheckpointStore) countRestart(at partitionKey, r *reader) {
 	own := &r.ownership
 	own.restarts++
-	if own.claim == nil || own.restartAt != r.fence.known {
+	if own.claim == nil || own.restartAt != r.arbiter.known {
 		own.restarts = 0
-		own.restartAt = r.fence.known
+		own.restartAt = r.arbiter.known
 	}
 
 	if own.restarts >= maxRestarts {

@@ -2,6 +2,7 @@ package etcdstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"go.uber.org/zap"
@@ -34,6 +35,11 @@ func (cs *CheckpointStore) prepareStart(ctx context.Context, claim *Claim) (usab
 		err = claim.WriteCheckpoint(ctx, start)
 	}
 
+	// Another client was faster than our write. To the Processor, that is a lost claim, whereas an error would stop it.
+	if errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict) {
+		return false, nil
+	}
+
 	return err == nil, err
 }
 
@@ -48,15 +54,24 @@ func (cs *CheckpointStore) lacksOffset(c tenure.Checkpoint) bool {
 }
 
 func (cs *CheckpointStore) logMissingOffset(start tenure.Checkpoint) {
+	cs.session.Log.Error("checkpoint has no offset, which this client needs: the partition cannot be claimed",
+		missingOffsetFields(start)...)
+}
+
+// missingOffsetFields names a checkpoint in the log, and the command that gives it an offset.
+func missingOffsetFields(start tenure.Checkpoint) []zap.Field {
 	flags := []string{"--to", "earliest"}
 	if start.Position.SequenceNumber() >= 0 {
 		flags = []string{"--to", fmt.Sprint("sequence:", start.Position.SequenceNumber()), "--source", "eventhubs"}
 	}
 
 	reset := shell.Command("tenure checkpoint reset", start.Group.String(), start.PartitionID).With(flags...)
-	cs.session.Log.Error("checkpoint has no offset, which this client needs: the partition cannot be claimed",
+
+	return []zap.Field{
 		zap.String("partition", start.PartitionID),
-		zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.Stringer("remedy", reset))
+		zap.Int64("sequence_number", start.Position.SequenceNumber()),
+		zap.Stringer("remedy", reset),
+	}
 }
 
 // startIn returns where a reader of the given event hub must start, given a stored checkpoint.
@@ -69,6 +84,25 @@ func (cs *CheckpointStore) startIn(hub string, c tenure.Checkpoint) tenure.Check
 		c.Position = record.BeforeFirst().WithGeneration(c.Position.Generation())
 	}
 
+	return c
+}
+
+// toListed returns what a listing shows for a stored checkpoint, and the error of decoding it.
+//
+// If the Processor cannot start at a checkpoint, its claims are refused. But it may read the partition without a claim,
+// or under an earlier one. If we omitted the checkpoint, it would then start at the latest event, and skip the others.
+func (cs *CheckpointStore) toListed(c tenure.Checkpoint, corrupt error) tenure.Checkpoint {
+	switch {
+	case corrupt != nil:
+		cs.logCorrupt(corrupt)
+	case cs.options.NeedsOffset && record.NullableOffset(c) == nil:
+		cs.session.Log.Warn("checkpoint has no offset: if this client reads the partition, it starts at the first event",
+			missingOffsetFields(c)...)
+	default:
+		return c
+	}
+
+	c.Position = record.BeforeFirst().WithGeneration(c.Position.Generation())
 	return c
 }
 

@@ -76,16 +76,14 @@ func (h *hubClients) partitions(ctx context.Context, group tenure.Group) []strin
 }
 
 // generation returns the creation time of a group's event hub, which distinguishes it from a deleted hub of the same
-// name. If the hub does not respond, it returns the last known value or "".
+// name. If the hub does not respond, it returns "".
 func (h *hubClients) generation(ctx context.Context, group tenure.Group) string {
-	client := h.client(group)
-	if client == nil {
+	// The same query refreshes the generation.
+	if h.partitions(ctx, group) == nil {
 		return ""
 	}
 
-	// The same query refreshes the generation.
-	h.partitions(ctx, group)
-	return client.Generation()
+	return h.client(group).Generation()
 }
 
 // latestPosition returns the position of a partition's last event.

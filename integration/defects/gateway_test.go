@@ -9,20 +9,20 @@ func gateway() []Defect {
 	const serve, store = "cmd/tenure/internal/serve", "etcdstore"
 	return []Defect{
 		{"A reader that starts below the floor is rejected forever", []build.Edit{
-			edit(store, "fence.go", `f.floor.list()`, ``),
-		}, Finder{store, "TestFence_RandomHistories"}},
+			edit(store, "arbiter.go", `a.floor.list()`, ``),
+		}, Finder{store, "TestArbiter_RandomHistories"}},
 		{"A reader that starts a little later each time is rejected until it passes the floor", []build.Edit{
-			edit(store, "fence.go", ` || f.restarts >= maxRestartsBelowFloor`, ``),
-		}, Finder{store, "TestFence_RandomHistories"}},
+			edit(store, "arbiter.go", ` || f.restarts >= maxRestartsBelowFloor`, ``),
+		}, Finder{store, "TestArbiter_RandomHistories"}},
 		{"A listing lets a leftover reader that ignores its rejection through the floor", []build.Edit{
-			edit(store, "fence.go", `if !isBefore(f.rejected, at) ||`, `if true ||`),
-		}, Finder{store, "TestFence_ListingDoesNotAdmitReaderThatIgnoresRejection"}},
+			edit(store, "arbiter.go", `if !isBefore(f.rejected, at) ||`, `if true ||`),
+		}, Finder{store, "TestArbiter_ListingDoesNotAdmitReaderThatIgnoresRejection"}},
 		{"A renewal that is applied after its timeout loses the partitions", []build.Edit{
 			edit(store, "entry.go", `if !claim.record.Processor || !s.isOwn(kv) {`, `if true {`),
 		}, Finder{store, "TestClaimOwnership_RenewalThatTimesOutKeepsPartitions"}},
 		{"A former owner that lists after a rejection moves its successor's checkpoint back", []build.Edit{
-			edit(store, "checkpointstore_checkpoint.go", `r.fence.floor.hasListed = false`, ``),
-		}, Finder{store, "TestFence_FloorStaysForOwnerThatHasNotNoticedLoss"}},
+			edit(store, "arbiter.go", `a.floor.hasListed = false`, ``),
+		}, Finder{store, "TestArbiter_FloorStaysForOwnerThatHasNotNoticedLoss"}},
 		{"A restarted gateway lets a reader without a claim undo a reset", []build.Edit{
 			edit(store, "checkpointstore_checkpoint.go", ` || cs.options.UnknownReaders`, ``),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
@@ -30,19 +30,19 @@ func gateway() []Defect {
 			edit(store, "checkpointstore_ownership.go", `f.state = overtaken`, `f.state = starting`),
 		}, Finder{serve, "TestCheckpoint_ResetDuringSidecarRestartIsReported"}},
 		{"A listing that reveals a new hub lets a reader of the old one skip its events", []build.Edit{
-			edit(store, "fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
-		}, Finder{store, "TestFence_ListingOfNewHubDoesNotAdmitOldReader"}},
+			edit(store, "arbiter.go", `a.lowerCeiling(reached)`, `_ = reached`),
+		}, Finder{store, "TestArbiter_ListingOfNewHubDoesNotAdmitOldReader"}},
 		{"A listing lets a reader from before a reset undo it", []build.Edit{
-			edit(store, "fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
-		}, Finder{store, "TestFence_ListingDoesNotAdmitReaderFromBeforeReset"}},
+			edit(store, "arbiter.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
+		}, Finder{store, "TestArbiter_ListingDoesNotAdmitReaderFromBeforeReset"}},
 		{"A rejected reader cannot start again below its floor after a reset", []build.Edit{
-			edit(store, "fence.go", `listed: reading, listedNewHub: recreated,
+			edit(store, "arbiter.go", `listed: reading, listedNewHub: recreated,
 			stored: reading, rejected: starting,`, `listed: reading, listedNewHub: recreated,
 			stored: reading, rejected: reading,`),
-		}, Finder{store, "TestFence_RandomHistories"}},
+		}, Finder{store, "TestArbiter_RandomHistories"}},
 		{"Another owner's checkpoint sets no floor", []build.Edit{
-			edit(store, "fence.go", `if change == foundOwners {`, `if false {`),
-		}, Finder{store, "TestFence_RandomHistories"}},
+			edit(store, "arbiter.go", `if change == foundOwners {`, `if false {`),
+		}, Finder{store, "TestArbiter_RandomHistories"}},
 		{"A hung owner's partitions never expire for the others", []build.Edit{
 			edit(store, "checkpointstore_renewal.go", `age := ages[claimID{partition: o.PartitionID, etag: o.ETag}]`,
 				`age := time.Duration(0)`),

@@ -368,16 +368,13 @@ func (c *blobClient) hideFailedClaims(ctx context.Context, group tenure.Group, l
 	l.hideUnclaimable(hidden, owner)
 }
 
-// listCheckpoints returns a group's checkpoints. For SDKs that need an offset it omits those without one, which
-// would fail the whole listing. These SDKs cannot claim such a partition.
+// listCheckpoints returns a group's checkpoints.
 func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([]blob, error) {
 	listed, err := c.process.store.ListCheckpoints(ctx, group)
 
 	var blobs []blob
 	for _, cp := range listed {
-		if c.sdk.startsWithoutOffset || record.NullableOffset(cp) != nil {
-			blobs = append(blobs, checkpointBlob(cp))
-		}
+		blobs = append(blobs, checkpointBlob(cp))
 	}
 
 	return blobs, err

@@ -22,7 +22,7 @@ import (
 // move the checkpoint forward, which would skip events. A new reader must be admitted.
 
 // A reader may stay open while its partition is unowned. It learns of a reset from that time by one conflict.
-func TestFence_ReportsResetOfUnownedPartition(t *testing.T) {
+func TestArbiter_ReportsResetOfUnownedPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startOwnerAfterReset()
@@ -37,7 +37,7 @@ func TestFence_ReportsResetOfUnownedPartition(t *testing.T) {
 }
 
 // A reader that starts at the listed checkpoint knows of the reset, and gets no conflict.
-func TestFence_AdmitsNewReaderAfterReset(t *testing.T) {
+func TestArbiter_AdmitsNewReaderAfterReset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startOwnerAfterReset()
@@ -48,7 +48,7 @@ func TestFence_AdmitsNewReaderAfterReset(t *testing.T) {
 }
 
 // A listing clears the conflict for the new reader. The ceiling then still stops the one from before the reset.
-func TestFence_ListingDoesNotAdmitReaderFromBeforeReset(t *testing.T) {
+func TestArbiter_ListingDoesNotAdmitReaderFromBeforeReset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startOwnerAfterReset()
@@ -63,7 +63,7 @@ func TestFence_ListingDoesNotAdmitReaderFromBeforeReset(t *testing.T) {
 }
 
 // Without sequence numbers, no ceiling protects a reset. So a listing must not clear the conflict of an open reader.
-func TestFence_ReportsResetToReaderWithOnlyOffsets(t *testing.T) {
+func TestArbiter_ReportsResetToReaderWithOnlyOffsets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -86,7 +86,7 @@ func TestFence_ReportsResetToReaderWithOnlyOffsets(t *testing.T) {
 
 // A checkpoint without a position is not a reset: a reader without a claim starts at its default position, as if there
 // were none.
-func TestFence_AdmitsReaderAfterCheckpointWithoutPosition(t *testing.T) {
+func TestArbiter_AdmitsReaderAfterCheckpointWithoutPosition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -104,7 +104,7 @@ func TestFence_AdmitsReaderAfterCheckpointWithoutPosition(t *testing.T) {
 }
 
 // Sequence numbers start again in a recreated hub. A floor from the old hub would reject its first events.
-func TestFence_AdmitsReaderOfRecreatedHub(t *testing.T) {
+func TestArbiter_AdmitsReaderOfRecreatedHub(t *testing.T) {
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a")
 	recreateHub := a.identifyHub()
@@ -129,7 +129,7 @@ func TestFence_AdmitsReaderOfRecreatedHub(t *testing.T) {
 
 // After a listing has revealed a new hub, checkpoints are stored as that hub's. One from a reader of the old hub would
 // make the next reader skip the new hub's first events.
-func TestFence_ListingOfNewHubDoesNotAdmitOldReader(t *testing.T) {
+func TestArbiter_ListingOfNewHubDoesNotAdmitOldReader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).start("a")
@@ -153,7 +153,7 @@ func TestFence_ListingOfNewHubDoesNotAdmitOldReader(t *testing.T) {
 
 // No claim fences a service that sets a start position. Still, a copy of its request must not overwrite a later
 // checkpoint.
-func TestFence_LateStartPositionsAreRejected(t *testing.T) {
+func TestArbiter_LateStartPositionsAreRejected(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
 	store, err := etcdstore.NewWithKeeper(etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient), nil, nil)

@@ -29,7 +29,7 @@ import (
 //
 // The seeds are fixed, and "make soak" plays more of them. Some rules are put to the test by only one history in
 // hundreds, so each also needs a scenario in fence_floor_test.go or fence_reset_test.go.
-func TestFence_RandomHistories(t *testing.T) {
+func TestArbiter_RandomHistories(t *testing.T) {
 	t.Parallel()
 
 	const historiesPerTrial = 50

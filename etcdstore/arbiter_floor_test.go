@@ -21,11 +21,11 @@ import (
 	"github.com/tenure-go/tenure/internal/sdkstore"
 )
 
-// In these tests, another owner moves the checkpoint forward, which sets the fence's floor. The SDKs do not close the
+// In these tests, another owner moves the checkpoint forward, which sets the arbiter's floor. The SDKs do not close the
 // reader of a lost partition, and that leftover reader must not move the checkpoint back.
 
 // The rejection of one checkpoint does not clear the way for others that are in flight with it.
-func TestFence_FormerOwnerCannotRewind(t *testing.T) {
+func TestArbiter_FormerOwnerCannotRewind(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startFormerOwner()
@@ -46,7 +46,7 @@ func TestFence_FormerOwnerCannotRewind(t *testing.T) {
 }
 
 // Offsets have no order, so any of a former owner's may be below the floor.
-func TestFence_FormerOwnerCannotRewindWithOnlyOffsets(t *testing.T) {
+func TestArbiter_FormerOwnerCannotRewindWithOnlyOffsets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startFormerOwner()
@@ -68,7 +68,7 @@ func TestFence_FormerOwnerCannotRewindWithOnlyOffsets(t *testing.T) {
 }
 
 // A claim alone starts no reader. Until the process lists the checkpoints, an offset is still the leftover reader's.
-func TestFence_ClaimDoesNotAdmitReaderWithOnlyOffsets(t *testing.T) {
+func TestArbiter_ClaimDoesNotAdmitReaderWithOnlyOffsets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startFormerOwner()
@@ -87,7 +87,7 @@ func TestFence_ClaimDoesNotAdmitReaderWithOnlyOffsets(t *testing.T) {
 }
 
 // A Processor lists all checkpoints to open any partition. So a listing does not show where an open reader started.
-func TestFence_ListingDoesNotAdmitOldReader(t *testing.T) {
+func TestArbiter_ListingDoesNotAdmitOldReader(t *testing.T) {
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a")
 	b := startProcessor(t, etcdtest.Shared(), "b")
@@ -107,9 +107,9 @@ func TestFence_ListingDoesNotAdmitOldReader(t *testing.T) {
 	a.requireCheckpoint(100)
 }
 
-// The store retries a checkpoint whose claim has been replaced. The fence must judge it again first, because another
+// The store retries a checkpoint whose claim has been replaced. The arbiter must judge it again first, because another
 // owner may have come in between.
-func TestFence_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
+func TestArbiter_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
 	client := etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient)
@@ -140,7 +140,7 @@ func TestFence_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
 }
 
 // A reader outlives the lease of its process, but only while no other owner has claimed the partition.
-func TestFence_RejectsStaleReaderAfterLeaseLoss(t *testing.T) {
+func TestArbiter_RejectsStaleReaderAfterLeaseLoss(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a")
@@ -164,7 +164,7 @@ func TestFence_RejectsStaleReaderAfterLeaseLoss(t *testing.T) {
 }
 
 // Only an owner's new reader ends a floor. A former owner may do all that such a reader does, and stays rejected.
-func TestFence_FloorStaysForFormerOwner(t *testing.T) {
+func TestArbiter_FloorStaysForFormerOwner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -185,7 +185,7 @@ func TestFence_FloorStaysForFormerOwner(t *testing.T) {
 }
 
 // What counts is whether the process owns the partition, not whether its store believes so.
-func TestFence_FloorStaysForOwnerThatHasNotNoticedLoss(t *testing.T) {
+func TestArbiter_FloorStaysForOwnerThatHasNotNoticedLoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -208,7 +208,7 @@ func TestFence_FloorStaysForOwnerThatHasNotNoticedLoss(t *testing.T) {
 }
 
 // A restarted sidecar does not know what its program has owned, so it treats the program as a former owner.
-func TestFence_FloorStaysBehindSidecarWithoutClaim(t *testing.T) {
+func TestArbiter_FloorStaysBehindSidecarWithoutClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -230,7 +230,7 @@ func TestFence_FloorStaysBehindSidecarWithoutClaim(t *testing.T) {
 }
 
 // Without a listing in between, a repeated checkpoint is a retry of the leftover reader, and no sign of a new one.
-func TestFence_RejectsLeftoverReaderThatRetries(t *testing.T) {
+func TestArbiter_RejectsLeftoverReaderThatRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startReturnedOwner()
@@ -242,7 +242,7 @@ func TestFence_RejectsLeftoverReaderThatRetries(t *testing.T) {
 
 // A rejection and a listing end the floor only if the next checkpoint is not past the rejected one. Otherwise any
 // listing would let a leftover reader that ignores its rejection move the checkpoint back.
-func TestFence_ListingDoesNotAdmitReaderThatIgnoresRejection(t *testing.T) {
+func TestArbiter_ListingDoesNotAdmitReaderThatIgnoresRejection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startReturnedOwner()
@@ -260,7 +260,7 @@ func TestFence_ListingDoesNotAdmitReaderThatIgnoresRejection(t *testing.T) {
 }
 
 // Repeated rejections end a floor only to prevent a stall. While a new reader makes progress, they do not add up.
-func TestFence_FloorStaysWhileNewReaderMakesProgress(t *testing.T) {
+func TestArbiter_FloorStaysWhileNewReaderMakesProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startReturnedOwner()
@@ -277,7 +277,7 @@ func TestFence_FloorStaysWhileNewReaderMakesProgress(t *testing.T) {
 
 // If the hub refuses the stored offset, each new reader starts at the earliest event. A floor that stayed would stall
 // the partition.
-func TestFence_AdmitsReaderThatRestartsBelowFloor(t *testing.T) {
+func TestArbiter_AdmitsReaderThatRestartsBelowFloor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startReturnedOwner()
@@ -296,9 +296,9 @@ func TestFence_AdmitsReaderThatRestartsBelowFloor(t *testing.T) {
 	})
 }
 
-// Once a reader has written, the fence ignores listings. A rejection must make them count again, or no later reader
+// Once a reader has written, the arbiter ignores listings. A rejection must make them count again, or no later reader
 // could start below the floor.
-func TestFence_AdmitsReaderThatRestartsBelowFloorAfterProgress(t *testing.T) {
+func TestArbiter_AdmitsReaderThatRestartsBelowFloorAfterProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startReturnedOwner()
@@ -316,7 +316,7 @@ func TestFence_AdmitsReaderThatRestartsBelowFloorAfterProgress(t *testing.T) {
 
 // The floor ends only when a checkpoint below it is known to be stored. If that write times out, the floor must admit
 // the same reader's next checkpoint.
-func TestFence_AdmitsReaderBelowFloorAfterTimeout(t *testing.T) {
+func TestArbiter_AdmitsReaderBelowFloorAfterTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startReturnedOwner()
@@ -338,7 +338,7 @@ func TestFence_AdmitsReaderBelowFloorAfterTimeout(t *testing.T) {
 
 // If the earliest events expire all the time, each new reader starts a little later than the rejected one. That must
 // not stall the partition either.
-func TestFence_AdmitsReaderThatRestartsLaterEachTime(t *testing.T) {
+func TestArbiter_AdmitsReaderThatRestartsLaterEachTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newFleet(t).startReturnedOwner()

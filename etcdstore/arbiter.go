@@ -6,16 +6,16 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// A fence decides which checkpoints of one partition a process may write.
+// An arbiter decides which checkpoints of one partition a process may write.
 //
 // etcd's compares reject a former owner, but they cannot tell apart the readers within one process. The SDKs do not
 // close the reader of a lost partition, and a checkpoint does not name its reader. So when a process owns a partition
 // again, a reader from its first ownership may still deliver checkpoints, under the new claim.
 //
-// All that the fence knows about readers is this: one starts at a checkpoint that the process has listed, and then
+// All that the arbiter knows about readers is this: one starts at a checkpoint that the process has listed, and then
 // moves forward. From that it derives two bounds, for the two ways in which a leftover reader can do harm:
 //
-//	the checkpoint was moved    a leftover reader would             so the fence keeps
+//	the checkpoint was moved    a leftover reader would             so it keeps
 //	forward by another owner    move it back, and repeat events     a floor, until a new reader starts below it
 //	back, or to a new hub       move it forward, and skip events    a ceiling, until it is reached or reported
 //
@@ -23,11 +23,12 @@ import (
 // finds 60, which becomes the floor, so its old reader's 11 is rejected. Or A is at 100 when an operator resets the
 // checkpoint to 2. Then 100 becomes the ceiling: a new reader's 3 is admitted, and the old one's 101 gets a conflict.
 //
-// [fence.judge] decides about a checkpoint, and [fenceState.next] is the table of transitions.
+// [arbiter.judge] decides about a checkpoint, and [arbiterState.next] is the table of transitions.
 //
-// A fence does no I/O and has no lock. Its zero value represents a partition without a checkpoint or a reader.
-type fence struct {
-	state fenceState
+// An arbiter does no I/O and has no lock, and only its methods change its fields. Its zero value represents a partition
+// without a checkpoint or a reader.
+type arbiter struct {
+	state arbiterState
 
 	// hub is the generation of the event hub that the partition's latest reader has opened, or "" if it is unknown.
 	hub string
@@ -44,13 +45,13 @@ type fence struct {
 	changes, writes int
 }
 
-// fenceState is what a partition's readers know about its checkpoint.
-type fenceState int
+// arbiterState is what a partition's readers know about its checkpoint.
+type arbiterState int
 
 const (
 	// starting means that no reader has written since the first claim or the latest rejection, so a listing shows where
 	// the next one starts.
-	starting fenceState = iota
+	starting arbiterState = iota
 
 	// reading means that a reader has written. Listings are for other partitions or for a lag metric, and say nothing
 	// about it.
@@ -74,23 +75,23 @@ const (
 	stranded
 )
 
-// fenceInput is something that happens to a partition.
-type fenceInput int
+// arbiterInput is something that happens to a partition.
+type arbiterInput int
 
 const (
-	foundOwners  fenceInput = iota // a checkpoint that another owner may have written
-	foundEdit                      // a checkpoint of a tool, which sets no floor
-	listed                         // the process has listed the checkpoint
-	listedNewHub                   // the same, and the hub is not the one that the readers have opened
-	stored                         // the process has written a checkpoint
-	rejected                       // the fence has rejected a checkpoint
-	fenceInputs                    // the number of inputs
+	foundOwners   arbiterInput = iota // a checkpoint that another owner may have written
+	foundEdit                         // a checkpoint of a tool, which sets no floor
+	listed                            // the process has listed the checkpoint
+	listedNewHub                      // the same, and the hub is not the one that the readers have opened
+	stored                            // the process has written a checkpoint
+	rejected                          // the arbiter has rejected a checkpoint
+	arbiterInputs                     // the number of inputs
 )
 
 // next is the table of transitions. For each state, the first line covers other writers, the second listings, and the
 // third the process's own checkpoints.
-func (s fenceState) next(input fenceInput) fenceState {
-	table := [...][fenceInputs]fenceState{
+func (s arbiterState) next(input arbiterInput) arbiterState {
+	table := [...][arbiterInputs]arbiterState{
 		starting: {
 			foundOwners: overtaken, foundEdit: overtaken,
 			listed: starting, listedNewHub: recreated,
@@ -141,7 +142,7 @@ func (s fenceState) next(input fenceInput) fenceState {
 	return table[s][input]
 }
 
-// verdict is a fence's decision about a checkpoint.
+// verdict is an arbiter's decision about a checkpoint.
 type verdict int
 
 const (
@@ -158,144 +159,188 @@ type sighting struct {
 	isOwn    bool            // this store wrote it
 }
 
+// newArbiter returns the arbiter of a partition whose first claim has found a checkpoint, or none.
+func newArbiter(found sighting) arbiter {
+	return arbiter{known: found.position, foreign: found.revision}
+}
+
+// newArbiterForOpenReaders is newArbiter for a process whose readers may be older than the store. isOwners means that
+// the checkpoint has the process's owner ID.
+func newArbiterForOpenReaders(found sighting, hub string, isOwners bool) arbiter {
+	a := newArbiter(found)
+	a.floor.at = found.position
+	a.hub = hub
+
+	// The store knows nothing of these readers, so one of them may not have seen another writer's checkpoint.
+	if found.revision != 0 && !isOwners {
+		a.state = overtaken
+	}
+
+	return a
+}
+
+// replaceWith starts afresh. The version still increases, or a listing that is in flight would count as up to date.
+func (a *arbiter) replaceWith(first arbiter) {
+	first.changes += a.version() + 1
+	*a = first
+}
+
+// assumeHub sets the hub that the readers have opened, unless that is known.
+func (a *arbiter) assumeHub(hub string) { a.hub = cmp.Or(a.hub, hub) }
+
 // see accounts for a checkpoint that was found in etcd. If another writer has changed it, change tells which kind of
 // writer: foundOwners or foundEdit.
-func (f *fence) see(s sighting, change fenceInput) {
-	isDeleted := s.revision == 0 && !f.known.IsZero()
-	isNewRecord := s.revision != 0 && s.revision != f.foreign
+func (a *arbiter) see(s sighting, change arbiterInput) {
+	isDeleted := s.revision == 0 && !a.known.IsZero()
+	isNewRecord := s.revision != 0 && s.revision != a.foreign
 	isForeign := isNewRecord && !s.isOwn
 
 	if !isDeleted && !isForeign {
-		f.known = s.position
+		a.known = s.position
 		return
 	}
 
 	// The checkpoint was at 100, and an operator has reset it to 2. A listing will clear the conflict, but a reader that
 	// is still open would then write 101.
-	for _, at := range []tenure.Position{f.known, f.written} {
+	for _, at := range []tenure.Position{a.known, a.written} {
 		if isDeleted || isBefore(s.position, at) {
-			f.lowerCeiling(at)
+			a.lowerCeiling(at)
 		}
 	}
 
 	// Another owner has handled the events up to its checkpoint, so a lower one is a leftover reader's. A tool's
 	// checkpoint shows no such thing.
-	f.floor = floor{}
+	a.floor = floor{}
 	if change == foundOwners {
-		f.floor.at = s.position
+		a.floor.at = s.position
 	}
 
-	f.known = s.position
-	f.foreign = s.revision
-	f.changes++
-	f.state = f.state.next(change)
+	a.known = s.position
+	a.foreign = s.revision
+	a.changes++
+	a.state = a.state.next(change)
+}
+
+// seeUnowned accounts for the checkpoint that a write without a claim is about to replace.
+func (a *arbiter) seeUnowned(s sighting) {
+	a.see(s, foundOwners)
+
+	// Only an owner's new reader passes a floor. This process may be a former owner, whatever it has listed.
+	a.floor.hasListed = false
+}
+
+// allowRewind lets the process move back the checkpoint that it has just listed, unless a reader is open.
+func (a *arbiter) allowRewind() {
+	if a.state == starting {
+		a.floor = floor{}
+	}
 }
 
 // list accounts for a listing, after which a new reader may start at the checkpoint in the given hub. The record does
 // not show whether an owner or a tool wrote it, so it counts as an owner's.
-func (f *fence) list(s sighting, hub string) {
-	if f.isNewHub(hub) {
-		reached := f.reached()
-		f.see(s, foundOwners)
-		f.enterHub(hub, reached)
+func (a *arbiter) list(s sighting, hub string) {
+	if a.isNewHub(hub) {
+		reached := a.reached()
+		a.see(s, foundOwners)
+		a.enterHub(hub, reached)
 
 		return
 	}
 
-	f.hub = cmp.Or(f.hub, hub)
+	a.assumeHub(hub)
 
 	// A reader is open, so the listing is for another partition or for a lag metric.
-	if f.state == reading || f.state == edited {
+	if a.state == reading || a.state == edited {
 		return
 	}
 
-	f.see(s, foundOwners)
+	a.see(s, foundOwners)
 
 	// The program has listed again after its reader was rejected, so we assume that it has replaced that reader.
-	if f.state == stranded {
-		f.ceiling = tenure.Position{}
+	if a.state == stranded {
+		a.ceiling = tenure.Position{}
 	}
 
-	f.floor.list()
-	f.state = f.state.next(listed)
+	a.floor.list()
+	a.state = a.state.next(listed)
 }
 
 // listStale accounts for a listing whose checkpoint may be out of date. A reader may still have opened its hub.
-func (f *fence) listStale(hub string) {
-	if f.isNewHub(hub) {
-		f.enterHub(hub, f.reached())
+func (a *arbiter) listStale(hub string) {
+	if a.isNewHub(hub) {
+		a.enterHub(hub, a.reached())
 	}
 }
 
 // isNewHub reports whether a hub is known to differ from the one that the readers have opened.
-func (f *fence) isNewHub(hub string) bool { return !isSameHub(f.hub, hub) }
+func (a *arbiter) isNewHub(hub string) bool { return !isSameHub(a.hub, hub) }
 
 // reached returns how far the readers have come in their hub, or zero if that is unknown.
-func (f *fence) reached() tenure.Position {
-	if f.written.IsZero() && isSameHub(f.known.Generation(), f.hub) {
-		return f.known
+func (a *arbiter) reached() tenure.Position {
+	if a.written.IsZero() && isSameHub(a.known.Generation(), a.hub) {
+		return a.known
 	}
 
-	return f.written
+	return a.written
 }
 
 // enterHub accounts for a listing after the hub was recreated. From here on, checkpoints are stored as the new hub's.
 // If a reader of the old hub wrote its event 41, the next reader would skip the new hub's events up to 41.
-func (f *fence) enterHub(hub string, reached tenure.Position) {
+func (a *arbiter) enterHub(hub string, reached tenure.Position) {
 	// Sequence numbers start again in the new hub, so a floor from the old one would reject all of its first events.
-	isFloorInNewHub := f.floor.at == f.known && isSameHub(f.floor.at.Generation(), hub)
+	isFloorInNewHub := a.floor.at == a.known && isSameHub(a.floor.at.Generation(), hub)
 	if !isFloorInNewHub {
-		f.floor = floor{}
+		a.floor = floor{}
 	}
 
-	f.lowerCeiling(reached)
-	f.written = tenure.Position{}
-	f.hub = hub
-	f.changes++
-	f.state = f.state.next(listedNewHub)
+	a.lowerCeiling(reached)
+	a.written = tenure.Position{}
+	a.hub = hub
+	a.changes++
+	a.state = a.state.next(listedNewHub)
 }
 
 // lowerCeiling notes that a leftover reader may be at a position or beyond. Without a sequence number, it may be
 // anywhere.
-func (f *fence) lowerCeiling(at tenure.Position) {
+func (a *arbiter) lowerCeiling(at tenure.Position) {
 	n := max(at.SequenceNumber(), 0)
-	if f.ceiling.IsZero() || n < f.ceiling.SequenceNumber() {
-		f.ceiling = tenure.At(n)
+	if a.ceiling.IsZero() || n < a.ceiling.SequenceNumber() {
+		a.ceiling = tenure.At(n)
 	}
 }
 
 // admit decides whether a checkpoint may be written. Any rejection tells the program that the checkpoint has changed,
 // so no conflict follows it.
-func (f *fence) admit(at tenure.Position) verdict {
-	v := f.judge(at)
+func (a *arbiter) admit(at tenure.Position) verdict {
+	v := a.judge(at)
 	if v != admitted {
-		f.reject()
+		a.reject()
 	}
 
 	return v
 }
 
 // judge returns the verdict on a checkpoint.
-func (f *fence) judge(at tenure.Position) verdict {
+func (a *arbiter) judge(at tenure.Position) verdict {
 	// Another owner has come further, so this checkpoint would repeat its events.
-	if f.floor.rejects(at) {
+	if a.floor.rejects(at) {
 		return belowFloor
 	}
 
 	// No reader has started since the other writer's checkpoint, so this one is a leftover reader's. It is harmless if it
 	// has passed the floor, but offsets alone cannot show that.
-	hasNotRestarted := f.state == overtaken || f.state == reported
-	mayBeBelowFloor := !f.floor.at.IsZero() && !areComparable(at, f.floor.at)
+	hasNotRestarted := a.state == overtaken || a.state == reported
+	mayBeBelowFloor := !a.floor.at.IsZero() && !areComparable(at, a.floor.at)
 	if hasNotRestarted && mayBeBelowFloor {
 		return incomparable
 	}
 
 	// The reader does not know yet that the checkpoint has changed. If that was a reset, it would silently undo it.
-	if f.state == overtaken || f.state == edited {
+	if a.state == overtaken || a.state == edited {
 		return conflicts
 	}
 
-	if f.jumpsToCeiling(at) {
+	if a.jumpsToCeiling(at) {
 		return conflicts
 	}
 
@@ -304,58 +349,58 @@ func (f *fence) judge(at tenure.Position) verdict {
 
 // jumpsToCeiling reports whether a checkpoint may be a leftover reader's, and would skip events if it is. The event
 // that directly follows the stored checkpoint skips none, regardless of the reader.
-func (f *fence) jumpsToCeiling(at tenure.Position) bool {
-	if f.ceiling.IsZero() || isBefore(at, f.ceiling) {
+func (a *arbiter) jumpsToCeiling(at tenure.Position) bool {
+	if a.ceiling.IsZero() || isBefore(at, a.ceiling) {
 		return false
 	}
 
 	following := int64(0)
-	if areComparable(at, f.known) {
-		following = f.known.SequenceNumber() + 1
+	if areComparable(at, a.known) {
+		following = a.known.SequenceNumber() + 1
 	}
 
 	return !at.HasSequenceNumber() || at.SequenceNumber() > following
 }
 
 // reject accounts for a rejected checkpoint.
-func (f *fence) reject() {
-	f.state = f.state.next(rejected)
+func (a *arbiter) reject() {
+	a.state = a.state.next(rejected)
 
 	// The ceiling causes one conflict, because a new reader that checkpoints in batches may jump to it too.
-	if f.state != stranded {
-		f.ceiling = tenure.Position{}
+	if a.state != stranded {
+		a.ceiling = tenure.Position{}
 	}
 }
 
-// store accounts for a checkpoint that was admitted when f.changes had the given value, and has now been written.
-func (f *fence) store(at tenure.Position, changes int) {
-	f.writes++
-	if changes != f.changes {
-		// Its response was slow, and the fence has since seen what replaced it.
+// store accounts for a checkpoint that was admitted when a.changes had the given value, and has now been written.
+func (a *arbiter) store(at tenure.Position, changes int) {
+	a.writes++
+	if changes != a.changes {
+		// Its response was slow, and the arbiter has since seen what replaced it.
 		return
 	}
 
 	// The stored checkpoint has reached the ceiling, so the events that a leftover reader would have skipped are handled.
-	if !isBefore(at, f.ceiling) {
-		f.ceiling = tenure.Position{}
+	if !isBefore(at, a.ceiling) {
+		a.ceiling = tenure.Position{}
 	}
 
 	// The partition makes progress, so earlier rejections are no sign of a stall.
-	f.floor = floor{at: f.floor.at}
+	a.floor = floor{at: a.floor.at}
 
 	// The floor ends only now. When it admitted this checkpoint, the process might have lost the partition already.
-	if isBefore(at, f.floor.at) {
-		f.floor = floor{}
+	if isBefore(at, a.floor.at) {
+		a.floor = floor{}
 	}
 
-	f.hub = cmp.Or(f.hub, at.Generation())
-	f.known = at
-	f.written = at
-	f.state = f.state.next(stored)
+	a.assumeHub(at.Generation())
+	a.known = at
+	a.written = at
+	a.state = a.state.next(stored)
 }
 
-// version changes whenever the checkpoint does, as far as the fence knows.
-func (f *fence) version() int { return f.changes + f.writes }
+// version changes whenever the checkpoint does, as far as the arbiter knows.
+func (a *arbiter) version() int { return a.changes + a.writes }
 
 // A floor is what another owner has reached. It stops a leftover reader from moving the checkpoint back.
 //
