@@ -39,17 +39,26 @@ func (a *attempt) transaction(leaseID clientv3.LeaseID) txn.Cond {
 	// If the compare fails, we need to know who wrote the record. It may have been an earlier copy of this request,
 	// whose response was lost.
 	getOwnership := clientv3.OpGet(a.key)
+	reads := []clientv3.Op{getOwnership, getCheckpoint}
+
+	// A member that restarts follows its old assignment until there is a new plan. If only the planner obeyed a pause, an
+	// event that kills the process would do so again first.
+	var isNotPaused []clientv3.Cmp
+	if a.pauseKey != "" {
+		isNotPaused = []clientv3.Cmp{txn.Unchanged(a.pauseKey, 0)}
+		reads = append(reads, clientv3.OpGet(a.pauseKey))
+	}
 
 	claim := txn.Cond{
-		If:   []clientv3.Cmp{isExpected},
+		If:   append([]clientv3.Cmp{isExpected}, isNotPaused...),
 		Then: []clientv3.Op{putOwnership, getCheckpoint},
-		Else: func() []clientv3.Op { return []clientv3.Op{getOwnership, getCheckpoint} },
+		Else: func() []clientv3.Op { return reads },
 	}
 
 	// etcd has no "or" for compares, so the second chance is a nested transaction.
 	if a.plan.createsIfDeleted() {
 		isDeleted := clientv3.Compare(clientv3.ModRevision(a.key), "=", 0)
-		create := clientv3.OpTxn([]clientv3.Cmp{isDeleted}, claim.Then, claim.Else())
+		create := clientv3.OpTxn(append([]clientv3.Cmp{isDeleted}, isNotPaused...), claim.Then, reads)
 		claim.Else = func() []clientv3.Op { return []clientv3.Op{create} }
 	}
 
@@ -71,6 +80,7 @@ type attempt struct {
 	// What is sent to etcd:
 	key           string // the ownership record's key
 	checkpointKey string
+	pauseKey      string // "" if the caller ignores pauses
 	id            string // the record's ClaimID, by which the store recognizes it
 	plan          claimPlan
 
@@ -89,6 +99,7 @@ const (
 	attemptWon                            // it has created a new Claim
 	attemptKept                           // the owner has a Claim from another call, which stays valid
 	attemptLost                           // the caller does not get the partition
+	attemptPaused                         // the same, because the partition is paused
 	attemptUnwanted                       // it has put a record, but the owner released the partition in the meantime
 	attemptFailed                         // the request has failed, and may have been applied
 )
@@ -137,10 +148,16 @@ func (s *Store) Claim(
 	// If the lease has expired without the keeper noticing, etcd rejects the puts. The keeper then grants another lease,
 	// and the claims are repeated under that one.
 	for {
-		owned, err := s.claimUnderLease(ctx, wanted, options)
-		if !errors.Is(err, tenure.ErrLeaseGone) || ctx.Err() != nil {
-			return owned, err
+		owned, paused, err := s.claimUnderLease(ctx, wanted, options)
+		if errors.Is(err, tenure.ErrLeaseGone) && ctx.Err() == nil {
+			continue
 		}
+
+		for _, id := range paused {
+			options.OnPaused(id)
+		}
+
+		return owned, err
 	}
 }
 
@@ -148,12 +165,12 @@ func (s *Store) Claim(
 // gone.
 func (s *Store) claimUnderLease(
 	ctx context.Context, wanted []tenure.Ownership, options *ClaimOptions,
-) ([]*Claim, error) {
+) (claims []*Claim, paused []string, err error) {
 	// If a reclaim moved the store's records to a new lease while these claims are in flight, it would miss those that
 	// win on the old one. Holding the term makes it wait.
 	term, releaseTerm, err := s.session.HoldTerm(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer releaseTerm()
 
@@ -162,8 +179,13 @@ func (s *Store) claimUnderLease(
 		var again []*attempt
 		for i, result := range s.sendClaims(ctx, term, pending) {
 			s.complete(pending[i], term, result)
-			if pending[i].outcome == attemptPending {
-				again = append(again, pending[i])
+
+			switch a := pending[i]; a.outcome {
+			case attemptPending:
+				again = append(again, a)
+			case attemptPaused:
+				paused = append(paused, a.wanted.PartitionID)
+			default:
 			}
 		}
 
@@ -185,9 +207,9 @@ func (s *Store) claimUnderLease(
 		alreadyClaimed = rejectKept(attempts)
 	}
 
-	claims, err := s.resultOf(attempts)
+	claims, err = s.resultOf(attempts)
 
-	return claims, errors.Join(err, alreadyClaimed)
+	return claims, paused, errors.Join(err, alreadyClaimed)
 }
 
 // newAttempts plans an attempt for each partition. It skips those with a malformed ETag, which matches no record.
@@ -219,11 +241,17 @@ func (s *Store) newAttempts(wanted []tenure.Ownership, options *ClaimOptions) []
 		plan := planClaim(request, s.entries[key])
 		explain(&ownership, plan.continues, listed)
 
+		var pauseKey string
+		if options.OnPaused != nil {
+			pauseKey = s.session.Keys.Control(ownership.Group, record.ControlPause, ownership.PartitionID)
+		}
+
 		attempts = append(attempts, &attempt{
 			wanted:        ownership,
 			request:       request,
 			key:           key,
 			checkpointKey: checkpointKey,
+			pauseKey:      pauseKey,
 			id:            s.session.NewID(),
 			plan:          plan,
 		})

@@ -39,6 +39,11 @@ type ClaimOptions struct {
 	// Defaults to none.
 	Host string
 
+	// OnPaused, if set, makes each claim also compare that its partition is not paused, as by "tenure partition pause".
+	// Claim omits a paused partition, and calls OnPaused for it before it returns. A claim that the owner already holds
+	// is left as it is. Defaults to nil, which ignores pauses.
+	OnPaused func(partition string)
+
 	// isExact replaces only the records in Steal, whatever the store knows about its own.
 	isExact bool
 }

@@ -20,7 +20,8 @@ type claimResponse struct {
 	replaced int64 // the ModRevision of the record that it replaced; 0 if there was none or it is unknown
 
 	// If it has lost:
-	found *mvccpb.KeyValue // the record that it found instead; nil if there was none
+	found    *mvccpb.KeyValue // the record that it found instead; nil if there was none
+	isPaused bool
 
 	// In both cases:
 	checkpoint *mvccpb.KeyValue // nil if there was none. A confirmation does not read it.
@@ -79,6 +80,7 @@ func (s *Store) responseTo(a *attempt, term *lease.Term, result txn.Result) (cla
 	}
 
 	response.found = found
+	response.isPaused = a.pauseKey != "" && outcome.Record(2) != nil
 
 	return response, nil
 }
@@ -98,6 +100,9 @@ func (s *Store) complete(a *attempt, term *lease.Term, result txn.Result) {
 	case err != nil:
 		a.outcome = attemptFailed
 		a.err = err
+
+	case response.isPaused:
+		a.outcome = attemptPaused
 
 	case response.won == 0:
 		s.completeLost(a, known, response)
