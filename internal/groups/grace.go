@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -17,16 +18,15 @@ import (
 // errGraceReplaced means that another process has replaced the grace record.
 var errGraceReplaced = errors.New("another process has the same owner id and a grace")
 
-// graceRenewalsPerTTL is how often the lease of the grace record is renewed per TTL of the member's lease.
-const graceRenewalsPerTTL = 3
-
-// KeepGrace keeps a member's partitions reserved for the duration of grace after its lease expires. grace must be in
-// whole seconds. KeepGrace puts a record on a second lease, and renews that lease until ctx is canceled. After a crash,
-// the reservation can be shorter by up to a third of the TTL. KeepGrace returns once the record exists.
+// KeepGrace keeps a member's partitions reserved for the duration of grace after its lease ends. grace must be in whole
+// seconds. KeepGrace puts a record on a second lease, and renews that whenever the member's lease is renewed, until the
+// store is closed or [Grace.Begin] is called. It returns once the record exists.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied].
-func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member MemberRecord, grace time.Duration) error {
+func (s *Store) KeepGrace(
+	ctx context.Context, group tenure.Group, member MemberRecord, grace time.Duration,
+) (*Grace, error) {
 	p := validate.Group(group)
 	p.At("member").Name("OwnerID", member.OwnerID)
 	if grace < time.Second || grace%time.Second != 0 {
@@ -34,50 +34,56 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 	}
 
 	if err := p.Err(); err != nil {
-		return err
+		return nil, err
 	}
 
 	entered, leave, err := s.Session.Enter(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer leave()
 
 	term, err := s.Session.Term(entered)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	r := &graceRecord{
+	g := &Grace{
 		store:   s,
 		key:     s.Session.Keys.Key(group, record.KindGrace, member.OwnerID),
 		command: member.Command,
+		length:  grace,
 		// After a crash, both leases stop being renewed, but the grace starts only when the member's lease expires.
 		seconds: int64((term.TTL() + grace) / time.Second),
 	}
 
 	// If etcd is unavailable between the grant and the put, the new lease may expire before it is used.
-	err = r.put(entered)
+	err = g.put(entered)
 	for errors.Is(err, tenure.ErrLeaseGone) {
-		err = r.put(entered)
+		err = g.put(entered)
 	}
 
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	interval := term.TTL() / graceRenewalsPerTTL
-	s.Session.Go(func() { r.keep(ctx, interval) })
+	keeping, stop := context.WithCancel(s.Session.Context())
+	g.stop = stop
+	s.Session.Go(func() { g.keep(keeping) })
 
-	return nil
+	return g, nil
 }
 
-// graceRecord is the record that reserves a member's partitions. It has a separate lease.
-type graceRecord struct {
-	store    *Store
-	key      string
-	command  string
-	seconds  int64 // TTL of the lease
+// Grace is the record that reserves a member's partitions. It has a separate lease.
+type Grace struct {
+	store   *Store
+	key     string
+	command string
+	length  time.Duration
+	stop    context.CancelFunc // makes keep return
+
+	mu       sync.Mutex // held by keep and Begin; guards the following fields
+	seconds  int64      // TTL of the lease
 	lease    clientv3.LeaseID
 	revision int64
 }
@@ -88,47 +94,76 @@ type graceValue struct {
 	Command string `json:"command,omitzero"` // see [MemberRecord]
 }
 
-// keep renews the lease, and replaces it if it has expired, until ctx is canceled or the store is closed.
-func (r *graceRecord) keep(ctx context.Context, interval time.Duration) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	defer context.AfterFunc(r.store.Session.Context(), stop)()
+// Begin starts the grace now. Call it right before revoking the member's lease. If it fails, the reservation lasts up
+// to that lease's TTL longer.
+func (g *Grace) Begin(ctx context.Context) error {
+	g.stop()
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	// etcd cannot shorten a lease, so the record moves to a new one.
+	g.seconds = int64(g.length / time.Second)
+	if err := g.put(ctx); !errors.Is(err, errGraceReplaced) {
+		return err
+	}
+
+	return nil
+}
+
+// keep renews the lease, and replaces it if it has expired, until ctx is canceled.
+//
+// It follows the renewals of the member's lease. With a timer of its own, it would go on reserving the partitions of a
+// member whose loop hangs, and whose lease has expired for that reason.
+func (g *Grace) keep(ctx context.Context) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	renewed := make(chan struct{}, 1)
+	g.store.Session.ReadWithRenewals(ctx,
+		func() clientv3.Op { return clientv3.OpGet(g.key, clientv3.WithKeysOnly()) },
+		func(*mvccpb.KeyValue) {
+			select {
+			case renewed <- struct{}{}:
+			default: // already due
+			}
+		})
 
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(interval):
+		case <-renewed:
 		}
 
-		if r.renew(ctx) {
+		if g.renew(ctx) {
 			continue
 		}
 
-		if err := r.put(ctx); err != nil && ctx.Err() == nil {
-			r.store.Session.Log.Warn("grace lost (will retry)", zap.String("key", r.key), zap.Error(err))
+		if err := g.put(ctx); err != nil && ctx.Err() == nil {
+			g.store.Session.Log.Warn("grace lost (will retry)", zap.String("key", g.key), zap.Error(err))
 		}
 	}
 }
 
 // put puts the record on a new lease.
-func (r *graceRecord) put(ctx context.Context) error {
-	s := r.store
-	granted, err := s.Session.Txn.Grant(ctx, r.seconds)
+func (g *Grace) put(ctx context.Context) error {
+	s := g.store
+	granted, err := s.Session.Txn.Grant(ctx, g.seconds)
 	if err != nil {
 		return err
 	}
 
-	value := record.Encode(graceValue{Seconds: r.seconds, Command: r.command})
-	put := clientv3.OpPut(r.key, string(value), clientv3.WithLease(granted))
+	value := record.Encode(graceValue{Seconds: g.seconds, Command: g.command})
+	put := clientv3.OpPut(g.key, string(value), clientv3.WithLease(granted))
 
-	last := &mvccpb.KeyValue{ModRevision: r.revision, Lease: int64(r.lease)}
-	r.revision, err = s.Session.Change(ctx, r.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
+	last := &mvccpb.KeyValue{ModRevision: g.revision, Lease: int64(g.lease)}
+	g.revision, err = s.Session.Change(ctx, g.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
 		// The first put may replace the record of an earlier process. But if we were cut off from etcd and a successor has
 		// put its own record, we would move that to our lease, and the successor's grace would end with our process.
-		isFirstPut := r.lease == 0
+		isFirstPut := g.lease == 0
 		storedLease := clientv3.LeaseID(found.GetLease())
-		isOurs := storedLease == r.lease || storedLease == granted
+		isOurs := storedLease == g.lease || storedLease == granted
 		isOtherProcess := storedLease != 0 && !isOurs
 		if isOtherProcess && !isFirstPut {
 			return nil, errGraceReplaced
@@ -139,7 +174,7 @@ func (r *graceRecord) put(ctx context.Context) error {
 	})
 
 	if err == nil {
-		r.lease = granted
+		g.lease = granted
 	}
 
 	return err
@@ -150,11 +185,11 @@ func (r *graceRecord) put(ctx context.Context) error {
 // The client's KeepAlive renews only after a third of the TTL, which can be longer than the grace. KeepAliveOnce opens
 // a keepalive stream for each call, for which the client must authenticate. So renew cancels KeepAlive after one
 // renewal, and the next KeepAlive renews immediately.
-func (r *graceRecord) renew(ctx context.Context) bool {
+func (g *Grace) renew(ctx context.Context) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	responses, err := r.store.Session.Client.KeepAlive(ctx, r.lease)
+	responses, err := g.store.Session.Client.KeepAlive(ctx, g.lease)
 	if err != nil {
 		return false
 	}

@@ -133,7 +133,8 @@ func TestStore_LogsReplacedCorruptRecords(t *testing.T) {
 		require.NoError(t, err)
 	}
 	join(t, s, group, memberNamed("a", "1"))
-	require.NoError(t, s.KeepGrace(ctx, group, groups.MemberRecord{OwnerID: "a"}, time.Second))
+	_, err := s.KeepGrace(ctx, group, groups.MemberRecord{OwnerID: "a"}, time.Second)
+	require.NoError(t, err)
 	becomePlanner(t, s, group, "a")
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"0"}, nil, func(string, string) {}))
 	for _, name := range names {
