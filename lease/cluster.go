@@ -19,9 +19,14 @@ type cluster struct {
 	raftTerms map[uint64]uint64
 }
 
+// maxRevisionJump is how far the revision can advance between two responses without a restore. etcd's documentation
+// recommends --bump-revision 1000000000, and writes would take hours to get half as far.
+const maxRevisionJump = 500_000_000
+
 // observe records the header of a response. minRevision is the highest revision received before the request was sent. A
 // linearizable response cannot have a lower one, unless the cluster was restored from an older state. observe returns
-// [ErrClusterChanged] in that case, or if the response comes from another cluster.
+// [ErrClusterChanged] in that case, after a restore that has bumped the revision, or if the response comes
+// from another cluster.
 func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevision int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -34,6 +39,11 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 	// would look like a restore.
 	if linearizable && header.GetRevision() < minRevision {
 		return fmt.Errorf("%w: revision is %d, expected at least %d", ErrClusterChanged, header.GetRevision(), minRevision)
+	}
+
+	// If etcd is restored quickly, and the snapshot has our lease, nothing else shows that our keys are older now.
+	if minRevision > 0 && header.GetRevision()-minRevision > maxRevisionJump {
+		return fmt.Errorf("%w: revision has jumped from %d to %d", ErrClusterChanged, minRevision, header.GetRevision())
 	}
 
 	c.id = header.GetClusterId()

@@ -99,26 +99,35 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member 
 		member:   member,
 	}
 
-	// A record with our owner id may be left over from a process that has crashed on another machine. Only time tells:
-	// either its lease expires and the next try succeeds, or the lease is renewed and its process is alive.
+	if err := p.onceFree(ctx, p.tryJoin); err != nil {
+		return nil, err
+	}
+
+	return p, nil
+}
+
+// onceFree is onLease for a request that puts the record, and waits while that is a dead process's.
+//
+// A record with our owner id may be left over from a process that has crashed on another machine, or that was running
+// when etcd's backup was taken. Only time tells: either its lease expires and the next try succeeds, or the lease is
+// renewed and its process is alive.
+func (p *Presence) onceFree(ctx context.Context, request func(context.Context, clientv3.LeaseID) error) error {
 	var first leaseSample
 	pause := retry.NewBackoff(minPollPause, maxPollPause)
+
 	for {
-		err := p.onLease(ctx, p.tryJoin)
-		if err == nil {
-			return p, nil
+		err := p.onLease(ctx, request)
+		other, inUse := errors.AsType[*OwnerInUseError](err)
+		if !inUse {
+			return err
 		}
 
-		if other, inUse := errors.AsType[*OwnerInUseError](err); inUse {
-			err = s.checkExpiry(ctx, other, &first)
-		}
-
-		if err != nil {
-			return nil, err
+		if err := p.store.checkExpiry(ctx, other, &first); err != nil {
+			return err
 		}
 
 		if pause.Wait(ctx) != nil {
-			return nil, context.Cause(ctx)
+			return context.Cause(ctx)
 		}
 	}
 }
@@ -233,9 +242,9 @@ func (p *Presence) change(
 	}
 }
 
-// Update changes the member's record.
+// Update changes the member's record. If it finds another process's, it waits as [Store.Join] does.
 //
-// Errors: [ErrOwnerInUse] if another process has replaced the record, which is possible after it was deleted;
+// Errors: [ErrOwnerInUse] if a live process has replaced the record, which is possible after it was deleted;
 // [ErrWrongKind] if the group was deleted and now has the other kind;
 // [tenure.ErrClosed]; ctx's error, after which the record may have changed or may still change;
 // [tenure.ErrPermissionDenied].
@@ -248,7 +257,7 @@ func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error
 
 	// If the lease expires during the request, onLease repeats it. The change must not be applied twice.
 	var changed sync.Once
-	return p.onLease(ctx, func(ctx context.Context, id clientv3.LeaseID) error {
+	return p.onceFree(ctx, func(ctx context.Context, id clientv3.LeaseID) error {
 		if p.left {
 			return nil
 		}
@@ -340,7 +349,7 @@ func (p *Presence) Reclaim(ctx context.Context, id clientv3.LeaseID, clusterChan
 	}
 
 	if errors.Is(err, ErrOwnerInUse) {
-		p.store.Session.Log.Error("another process has joined with the same owner id while this one had no lease",
+		p.store.Session.Log.Warn("another process has joined with the same owner id, or etcd was restored",
 			zap.Stringer("group", p.group), zap.String("owner", p.member.OwnerID), zap.Error(err))
 
 		// Continue without a record. That is safe, because claims decide which process owns which partition.

@@ -25,7 +25,7 @@ func (e *Etcd) Restore(s Snapshot) {
 	defer e.mu.Unlock()
 
 	// etcdutl raises the revision with an empty record, and marks everything before it as compacted.
-	bumped := e.kv.Rev() + 1
+	bumped := e.kv.Rev() + 1_000_000_000
 	e.records = s.records.clone()
 	tx := e.records.BatchTx()
 	tx.UnsafePut(schema.Key, mvcc.RevToBytes(mvcc.Revision{Main: bumped}, mvcc.NewRevBytes()), []byte{})
