@@ -7,10 +7,17 @@ func Assign(in Input) []int32 {
 
 	// First the partitions that cannot go to just any member.
 	a.bindPins()
+	movable := a.undecided()
 	a.bindRestricted()
 
 	if in.Load != nil {
-		a.level()
+		a.level(movable)
+		return a.to
+	}
+
+	// Quotas assume that any partition can fill any seat.
+	if len(a.barred) > 0 {
+		a.balanceByChains(movable)
 		return a.to
 	}
 
@@ -101,6 +108,16 @@ func newAssignment(in Input) *assignment {
 	}
 
 	return a
+}
+
+// undecided reports for each partition whether it has no new owner yet.
+func (a *assignment) undecided() []bool {
+	all := make([]bool, len(a.to))
+	for p, to := range a.to {
+		all[p] = to == open || to == restricted
+	}
+
+	return all
 }
 
 // count adds an open partition to the counters, or removes it if times is -1.

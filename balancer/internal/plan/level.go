@@ -34,7 +34,7 @@ type leveler struct {
 
 // level leaves partitions on their members and assigns unowned partitions to the members with the lowest load, the
 // busiest partition first. It then moves as few partitions as possible.
-func (a *assignment) level() {
+func (a *assignment) level(movable []bool) {
 	l := leveler{
 		assignment: a,
 		loads:      make([]int64, len(a.to)),
@@ -65,6 +65,10 @@ func (a *assignment) level() {
 			l.give(p, owner)
 		case to == open:
 			unowned = append(unowned, p)
+		case to != None && movable[p] && len(a.barred[int(p)]) > 0:
+			// It has its seat already, but may move among the members that are not barred.
+			a.seats[to].bound--
+			l.give(p, to)
 		case to != None:
 			// It is bound, so it adds to the load but cannot move.
 			l.sums[to] += l.loads[p]
@@ -286,13 +290,17 @@ func (l *leveler) change(m, n int32, exchange bool) (best *change) {
 
 	others := l.own[n]
 	for _, p := range l.own[m] {
+		if !l.mayMove(p, n) {
+			continue
+		}
+
 		// load is what moves from m to n in total. An exchange takes partitions back while enough load still moves.
 		c := change{from: m, to: n, gives: p}
 		load := l.loads[p]
 		if exchange {
 			for _, q := range others {
 				hasRoom := l.seats[m].bound+len(c.takes) <= l.seats[m].capacity
-				if hasRoom && float64(load-l.loads[q]) >= even {
+				if hasRoom && l.mayMove(q, m) && float64(load-l.loads[q]) >= even {
 					c.takes = append(c.takes, q)
 					load -= l.loads[q]
 				}
@@ -317,6 +325,11 @@ func (l *leveler) change(m, n int32, exchange bool) (best *change) {
 	}
 
 	return best
+}
+
+// mayMove reports whether a partition in own may move to a member. If none is barred from it, it was open.
+func (l *leveler) mayMove(p, to int32) bool {
+	return len(l.barred[int(p)]) == 0 || !slices.Contains(l.excluded[int(p)], to)
 }
 
 // canChange reports whether a partition may move from m to n, or, with exchange, be exchanged between them.

@@ -1,0 +1,168 @@
+package plan
+
+import "slices"
+
+// chains balances by count if members are barred from partitions.
+//
+// Single moves are not enough then. Suppose that a has 6 partitions, b has 5 and c has 4, and that c is barred from all
+// of a's. Then a has to give one to b, and b one to c. If no such chain leads from a member to one with a lower load, the
+// balance is the best possible (Harvey et al., "Semi-matchings for bipartite graphs and load balancing", 2006).
+type chains struct {
+	*assignment
+
+	own   [][]int // by member, the partitions that may move; the last ones move first
+	class []int   // by partition; equal if the same members are excluded
+}
+
+// balanceByChains assigns the open partitions, and then moves the movable ones until no chain improves the balance.
+func (a *assignment) balanceByChains(movable []bool) {
+	a.placeOpen()
+	c := newChains(a, movable)
+
+	isDone := make([]bool, len(a.seats))
+	for m := c.highest(isDone); m != None; m = c.highest(isDone) {
+		reached, via := c.reach(m)
+		if n := c.receiver(m, reached); n != None {
+			c.shift(m, n, via)
+			continue
+		}
+
+		// The others have no higher load than m, and reach no member that m does not.
+		for _, n := range reached {
+			isDone[n] = true
+		}
+	}
+}
+
+// placeOpen leaves the open partitions on their owners, and gives the others to the members with the lowest load.
+func (a *assignment) placeOpen() {
+	for p, owner := range a.from {
+		if a.to[p] == open && owner != None && a.seats[owner].bound < a.seats[owner].capacity {
+			a.bind(p, owner)
+		}
+	}
+
+	room := a.room()
+	for p, to := range a.to {
+		switch {
+		case to != open:
+		case room == 0:
+			a.bind(p, None)
+		default:
+			a.bind(p, a.lowestWithRoom(nil))
+			room--
+		}
+	}
+}
+
+func newChains(a *assignment, movable []bool) *chains {
+	c := &chains{assignment: a, own: make([][]int, len(a.seats)), class: make([]int, len(a.to))}
+
+	// A partition that moves anyway can go elsewhere at no cost, so those come last.
+	for _, stays := range []bool{true, false} {
+		for p, m := range a.to {
+			if movable[p] && m != None && (m == a.from[p]) == stays {
+				c.own[m] = append(c.own[m], p)
+			}
+		}
+	}
+
+	// A class is named after its first partition. The string has one rune for each member.
+	first := make(map[string]int)
+	for p := range a.to {
+		members := string(a.excluded[p])
+		if _, isKnown := first[members]; !isKnown {
+			first[members] = p
+		}
+
+		c.class[p] = first[members]
+	}
+
+	return c
+}
+
+// compare compares the loads of two members, if they had i and j more partitions.
+func (c *chains) compare(m int32, i int, n int32, j int) int {
+	return compareLoads(c.seats[m].bound+i, c.seats[m].weight, c.seats[n].bound+j, c.seats[n].weight)
+}
+
+// highest returns the member with the highest load among those that are not done, or None.
+func (c *chains) highest(isDone []bool) int32 {
+	best := None
+	for i := range c.seats {
+		if m := int32(i); !isDone[m] && (best == None || c.compare(m, 0, best, 0) >= 0) {
+			best = m
+		}
+	}
+
+	return best
+}
+
+// reach returns m and the members to which a chain leads from it, the nearest first. via has the partition that each of
+// them would get, by member.
+func (c *chains) reach(m int32) (reached []int32, via []int) {
+	var unreached []int32
+	for i := range c.seats {
+		if n := int32(i); n != m && c.seats[n].takes() {
+			unreached = append(unreached, n)
+		}
+	}
+
+	reached = []int32{m}
+	via = make([]int, len(c.seats))
+	wasTried := make([]bool, len(c.to))
+
+	for i := 0; i < len(reached) && len(unreached) > 0; i++ {
+		for _, p := range slices.Backward(c.own[reached[i]]) {
+			if wasTried[c.class[p]] {
+				continue
+			}
+
+			wasTried[c.class[p]] = true
+			rest := unreached[:0]
+			for _, n := range unreached {
+				if slices.Contains(c.excluded[p], n) {
+					rest = append(rest, n)
+				} else {
+					reached = append(reached, n)
+					via[n] = p
+				}
+			}
+
+			unreached = rest
+		}
+	}
+
+	return reached, via
+}
+
+// receiver returns the member whose load would be the lowest with one more partition, if that is below m's. Otherwise
+// it returns None.
+func (c *chains) receiver(m int32, reached []int32) int32 {
+	best := None
+	for _, n := range reached {
+		improves := c.seats[n].bound < c.seats[n].capacity && c.compare(n, 1, m, 0) < 0
+		if improves && (best == None || c.compare(n, 1, best, 1) < 0) {
+			best = n
+		}
+	}
+
+	return best
+}
+
+// shift moves one partition along each link of the chain from m to n.
+func (c *chains) shift(m, n int32, via []int) {
+	c.seats[m].bound--
+	c.seats[n].bound++
+
+	for n != m {
+		p := via[n]
+		from := c.to[p]
+		at := slices.Index(c.own[from], p)
+
+		c.own[from] = slices.Delete(c.own[from], at, at+1)
+		c.own[n] = append(c.own[n], p)
+		c.to[p] = n
+		n = from
+	}
+}
