@@ -23,6 +23,7 @@ type state struct {
 
 	partitions []string // those to plan for, in byte order
 	digest     string   // of the group's whole list
+	staying    []string // those that do not move for balance, see transition
 
 	// The previous plan. previousOwners has the owner id for each partition, or "". It includes members that have left.
 	assignments    map[string]groups.Assignment
@@ -87,7 +88,12 @@ func (p *planner) read(ctx context.Context, by trigger) (s *state, due time.Time
 
 	p.readSiblings(members, now)
 
-	return p.newState(members, ownerships), due, nil
+	s = p.newState(members, ownerships)
+	if !s.isJob {
+		s.staying = p.transition.follow(s, p.config.SourceInterval, now)
+	}
+
+	return s, due, nil
 }
 
 // updateAssignments reads the assignments if that is due. The planner does not watch them. If another client deleted

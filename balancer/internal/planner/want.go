@@ -187,7 +187,8 @@ func (s *state) pin(id string, owner int32, at memberIndex) int32 {
 	pinned := at.of(s.group.Controls.Pinned[id].OwnerID)
 
 	// A part of a job stays on its member, because a handler that is interrupted may have to start over.
-	if pinned == plan.None && s.isJob {
+	_, isStaying := slices.BinarySearch(s.staying, id)
+	if pinned == plan.None && (s.isJob || isStaying) {
 		return owner
 	}
 

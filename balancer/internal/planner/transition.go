@@ -1,0 +1,69 @@
+package planner
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// transition follows a change of the stream's partitions, which the members notice one after the other.
+//
+// Suppose that 3 of 30 partitions are replaced. On the way, the group has 27 or 33, and some that only a few members
+// list. If we balanced each of these states, other partitions would move back and forth. So during a transition, only
+// the new partitions move for balance.
+type transition struct {
+	// The state of the previous round.
+	digest     string
+	members    map[string]groups.MemberRecord
+	partitions []string
+
+	began, changedAt time.Time
+	staying          []string // the partitions from before it began, in byte order; nil outside a transition
+}
+
+// follow accounts for a round's state, and returns the partitions that stay with their owners. A transition ends when
+// the lists agree and have not changed for a moment, or after all members have had the time to call their sources.
+func (t *transition) follow(s *state, sourceInterval time.Duration, now time.Time) (staying []string) {
+	hasChanged := s.digest != t.digest
+	hasNewcomer := false
+	for id, m := range s.members.present {
+		hasChanged = hasChanged || !slices.Equal(m.Lacks, t.members[id].Lacks)
+		if _, wasPlanned := s.assignments[id]; !wasPlanned {
+			hasNewcomer = true
+		}
+	}
+
+	if hasChanged {
+		t.changedAt = now
+	}
+
+	switch {
+	case hasNewcomer:
+		// It must get its share.
+		t.staying = nil
+	case t.staying == nil && hasChanged:
+		t.staying = t.partitions
+		t.began = now
+	case now.Sub(t.began) > sourceInterval+planEvery, now.Sub(t.changedAt) > planEvery && s.members.listsAgree():
+		t.staying = nil
+	}
+
+	t.digest = s.digest
+	t.members = s.members.present
+	t.partitions = s.partitions
+
+	return t.staying
+}
+
+// listsAgree reports whether all members list the same partitions.
+func (r roster) listsAgree() bool {
+	dropped := groups.LackedByAll(r.present)
+	for _, m := range r.present {
+		if len(m.Lacks) != len(dropped) {
+			return false
+		}
+	}
+
+	return true
+}
