@@ -35,7 +35,13 @@ func (r roster) standing(ownerID string) standing {
 
 // countMembers returns the members to plan with, and when that may change without another event.
 func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
-	steadyAt := p.steadyAt()
+	// The rebalance delay saves moves. No partition that has had an owner waits for it.
+	soon := p.steadyAt(min(p.config.RebalanceDelay, maxUnownedDelay))
+	steadyAt := p.steadyAt(p.config.RebalanceDelay)
+	if len(p.assignments) > 0 && !p.assignsAll {
+		steadyAt = soon
+	}
+
 	isSteady := !now.Before(steadyAt)
 	due = now.Add(planEvery)
 	members = roster{
@@ -70,9 +76,9 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 
 	// After a long etcd outage, all members have lost their leases, and they come back one after the other. The first
 	// would be assigned the partitions of all the others, which are about to reclaim them. So if more members have left
-	// than remain, we wait for them until the group is steady.
-	if len(left) > len(members.present) && !isSteady {
-		due = steadyAt
+	// than remain, we wait for them for a moment.
+	if len(left) > len(members.present) && now.Before(soon) {
+		due = soon
 		for _, id := range left {
 			members.absent[id] = true
 		}
@@ -80,6 +86,9 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 
 	return members, due
 }
+
+// maxUnownedDelay replaces a longer rebalance delay while partitions are unowned.
+const maxUnownedDelay = 250 * time.Millisecond
 
 // While members keep joining or leaving, the group counts as steady after at most maxDelays rebalance delays plus
 // delayPerMember for each member.
@@ -89,11 +98,11 @@ const (
 	joinReads      = 5 // the delay is at least this many read latencies
 )
 
-// steadyAt returns when the group is steady, that is, when no member has joined or left for the rebalance delay.
-func (p *planner) steadyAt() time.Time {
+// steadyAt returns when the group is steady, that is, when no member has joined or left for a delay.
+func (p *planner) steadyAt(delay time.Duration) time.Time {
 	// Joining takes several requests. On a slow etcd, members that start together can join further apart than the
 	// configured delay.
-	delay := min(max(p.config.RebalanceDelay, joinReads*p.readLatency), maxDelays*p.config.RebalanceDelay)
+	delay = min(max(delay, joinReads*p.readLatency), maxDelays*delay)
 	quietAt := p.changedAt.Add(delay)
 
 	// If one member kept crashing and rejoining, the group would never be quiet, and no new member would get partitions.
@@ -113,7 +122,7 @@ func (p *planner) recordJoinsAndLeaves(changes []groups.Change, now time.Time) {
 			continue
 		}
 
-		if now.After(p.steadyAt()) {
+		if now.After(p.steadyAt(p.config.RebalanceDelay)) {
 			p.unsteadySince = now
 		}
 

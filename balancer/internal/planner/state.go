@@ -83,6 +83,7 @@ func (p *planner) read(ctx context.Context, by trigger) (s *state, due time.Time
 	hasUncountedMembers := len(members.present) < len(p.view.Members)
 	isIncomplete := hasUncountedMembers && !p.hasPlanned && p.isPartial()
 	if isIncomplete || len(members.present) == 0 {
+		p.assignsAll = false
 		return nil, due, nil
 	}
 

@@ -19,6 +19,17 @@ type wanted struct {
 // moves reports whether a partition gets another owner, or loses its owner.
 func (w wanted) moves() bool { return !slices.Equal(w.owners, w.input.Owner) }
 
+// assignsAll reports whether each partition has an owner, or is paused.
+func (w wanted) assignsAll() bool {
+	for p, owner := range w.owners {
+		if owner == plan.None && !w.input.Paused[p] {
+			return false
+		}
+	}
+
+	return true
+}
+
 // want computes the wanted assignment. It is a pure function: it changes nothing, and equal states have equal results.
 //
 // It translates the state into the constraints of package plan. Each of them is derived from the state alone, and not
