@@ -125,8 +125,8 @@ const (
 // request, and never forward it: two processes whose directories disagree would send it back and forth. The owner can
 // be the local process, which needs no special case.
 //
-// Do's own errors match both [ErrNotDelivered] and their reason: [ErrUnknownPartition], once the group's first member
-// has joined; [ErrNoAddress]; [tenure.ErrClosed]; or ctx's error, along with what Do was waiting for. Any other error
+// Do's own errors match both [ErrNotDelivered] and their reason: [ErrUnknownPartition], once a member has listed any
+// partition; [ErrNoAddress]; [tenure.ErrClosed]; or ctx's error, along with what Do was waiting for. Any other error
 // comes from send, and the request may have had an effect. So ctx's error alone does not mean that a retry is safe.
 func (d *Directory) Do(ctx context.Context, partition string, send func(ctx context.Context, owner Owner) error) error {
 	delay := retry.NewBackoff(minResendDelay, maxResendDelay)
@@ -140,7 +140,8 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 		case found.Err != nil:
 			return d.failure(partition, found.Err)
 		case owner.ID == "" && !found.HasList:
-			waiting = fmt.Errorf("no member has joined under the prefix %q", d.store.Session.Keys.Prefix)
+			waiting = fmt.Errorf("no member has joined under the prefix %q, or none lists a partition",
+				d.store.Session.Keys.Prefix)
 		case owner.ID == "" && !found.Listed:
 			// Our copy of the list may be stale. Have it checked, so that a later call can succeed.
 			d.owners.SuspectList()
