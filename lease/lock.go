@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -165,7 +164,7 @@ func Lead(
 		pause.Reset()
 
 		result := c.hold(ctx, lock, fn)
-		if ctx.Err() != nil && isOnlyCancellation(ctx, result.returned) {
+		if ctx.Err() != nil && retry.IsOnlyCancellation(ctx, result.returned) {
 			return nil
 		}
 
@@ -184,29 +183,6 @@ func Lead(
 
 		c.log.Warn("leadership lost (will campaign again)", zap.Error(result.err()))
 	}
-}
-
-// isOnlyCancellation reports whether the result of a leader's function says no more than that ctx was canceled.
-func isOnlyCancellation(ctx context.Context, err error) bool {
-	// The function may return the cause itself. It is not enough that both wrap the same error, such as io.EOF.
-	cause := context.Cause(ctx)
-	isCause := errors.Is(err, cause) && errors.Is(cause, err)
-	if err == nil || isCause {
-		return true
-	}
-
-	// errors.Is would also accept errors.Join(ctx.Err(), flush()), and the failure of the flush would be dropped.
-	switch wrapper := err.(type) { //nolint:errorlint // errors.As would skip levels of the tree.
-	case interface{ Unwrap() []error }:
-		isOther := func(part error) bool { return !isOnlyCancellation(ctx, part) }
-		return !slices.ContainsFunc(wrapper.Unwrap(), isOther)
-	case interface{ Unwrap() error }:
-		if wrapped := wrapper.Unwrap(); wrapped != nil {
-			return isOnlyCancellation(ctx, wrapped)
-		}
-	}
-
-	return errors.Is(err, ctx.Err())
 }
 
 // Holder returns the name of the lock's current holder, or "" if it is not held. A holder without a name, such as

@@ -45,7 +45,8 @@ func (e *Etcd) WaitBalanced(group tenure.Group, members int) (shares map[string]
 		var others []string
 		shares, others = sharesOf(records.Snapshot, directory)
 		controls := records.Controls
-		if len(shares) == members && len(others) == 0 && areEven(shares, len(controls.Partitions)) {
+		listed := len(controls.Partitions) - len(groups.LackedByAll(records.Members))
+		if len(shares) == members && len(others) == 0 && areEven(shares, listed) {
 			return nil
 		}
 
@@ -79,18 +80,23 @@ func explainMissing(ctx context.Context, store *groups.Store) error {
 	return fmt.Errorf("no member has joined it; the groups under that prefix are %q", slices.Compact(names))
 }
 
-// sharesOf returns the partitions of each member, and those that no member owns.
+// sharesOf returns the partitions of each member, and the others: those that no member owns, and those that are
+// still draining after all sources have dropped them.
 func sharesOf(snapshot *groups.Snapshot, directory *balancer.Directory) (shares map[string][]string, others []string) {
 	shares = make(map[string][]string)
 	for id := range snapshot.Members {
 		shares[id] = nil
 	}
 
+	dropped := groups.LackedByAll(snapshot.Members)
 	for _, partition := range snapshot.Controls.Partitions {
 		owner, _ := directory.Owner(partition)
-		if _, isMember := shares[owner.ID]; isMember {
+		_, isMember := shares[owner.ID]
+
+		switch isDropped := slices.Contains(dropped, partition); {
+		case isMember && !isDropped:
 			shares[owner.ID] = append(shares[owner.ID], partition)
-		} else {
+		case isMember || !isDropped:
 			others = append(others, partition)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // Replica is a goroutine that stands for one process of the program.
@@ -41,7 +42,8 @@ type Replica struct {
 // The client makes name the default owner ID, and [Options].LeaseTTL the default TTL. The program's own options take
 // precedence. After Stop or Crash, the name can be used again, as by a process that restarts.
 //
-// If run returns an error, the test fails, unless the replica has crashed or the error is [context.Canceled].
+// If run returns an error, the test fails, unless the replica has crashed or the error says only that ctx was
+// canceled.
 func (e *Etcd) Go(name string, run func(ctx context.Context, client *clientv3.Client) error) *Replica {
 	e.tb.Helper()
 
@@ -59,7 +61,7 @@ func (e *Etcd) Go(name string, run func(ctx context.Context, client *clientv3.Cl
 		defer close(r.returned)
 
 		err := run(ctx, r.client)
-		isExpected := err == nil || errors.Is(err, context.Canceled) || r.connected.Err() != nil
+		isExpected := retry.IsOnlyCancellation(ctx, err) || r.connected.Err() != nil
 		if !isExpected {
 			e.tb.Errorf("tenuretest: replica %q has failed: %v", name, err)
 			e.fail(fmt.Errorf("replica %q has failed", name))
