@@ -22,7 +22,7 @@ import (
 // A member that restarts with the same owner ID within its grace gets its partitions back, without a rebalance.
 func TestGrace_ReservesPartitionsForRestart(t *testing.T) {
 	runOnSharedEtcd(t, 4, func(t *testing.T, f *fleet) {
-		const grace = 3 * time.Second
+		const grace = 15 * time.Second
 		f.ttl = 10 * time.Second // Events repeat if a lease is renewed late.
 		events := newLedger(t)
 		a := f.start("a", events.handler("a"), graceOf(grace))
@@ -39,7 +39,7 @@ func TestGrace_ReservesPartitionsForRestart(t *testing.T) {
 		// It returns, and gets the same partitions.
 		f.start("a", events.handler("a"), graceOf(grace))
 		after := f.awaitBalanced(2)
-		f.requireWithin(left, f.ttl+grace)
+		f.requireWithin(left, grace)
 		require.Equal(t, sortedPartitionsOf(before, "a"), sortedPartitionsOf(after, "a"))
 
 		// The other member has not even had to claim its own again.
@@ -63,12 +63,12 @@ func TestGrace_EndsIfMemberDoesNotReturn(t *testing.T) {
 		f.awaitBalanced(2)
 		events.awaitAll(f.ids)
 
-		// One member leaves for good. The lease of its grace record lasts for the TTL plus the grace.
-		a.leave()
+		// One member leaves for good.
 		left := time.Now()
+		a.leave()
 		f.awaitOwned("b", 4)
 		require.GreaterOrEqual(t, time.Since(left), grace)
-		f.requireWithin(left, f.ttl+grace+2*time.Second)
+		f.requireWithin(left, grace+f.ttl/3)
 
 		// The other member continues where it has stopped.
 		events.awaitAll(f.ids)
@@ -267,4 +267,60 @@ func findPut(request any, key string) *pb.PutRequest {
 	}
 
 	return nil
+}
+
+// requireGraceOfA waits until the lease of member a has ended, and checks that b takes over a grace later.
+func (f *fleet) requireGraceOfA(t *testing.T, grace time.Duration) {
+	t.Helper()
+
+	f.awaitOwned("a", 0)
+	ended := time.Now()
+	f.awaitOwned("b", len(f.ids))
+
+	require.InDelta(t, grace.Seconds(), time.Since(ended).Seconds(), f.ttl.Seconds()/3)
+}
+
+func TestGrace_BeginsWhenLeaseOfHungMemberExpires(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		f.start("b", idleHandler)
+		f.awaitBalanced(1)
+
+		onEvent := newStuckOnEvent(t, EventClaimed)
+		defer onEvent.unblock()
+		f.start("a", idleHandler, graceOf(20*time.Second), onEvent.install, withoutLog)
+		<-onEvent.calls
+		<-time.After(time.Second)
+
+		f.requireGraceOfA(t, 20*time.Second)
+	})
+}
+
+func TestGrace_BeginsAfterDrain(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		a := f.start("a", func(ctx context.Context, _ *Partition) error {
+			<-ctx.Done()
+			<-time.After(24 * time.Second)
+			return nil
+		}, graceOf(20*time.Second), func(o *Options) { o.DrainTimeout = time.Minute })
+		f.start("b", idleHandler)
+		f.awaitBalanced(2)
+		<-time.After(time.Second)
+
+		a.leave()
+		f.requireGraceOfA(t, 20*time.Second)
+	})
+}
+
+func TestGrace_BeginsWhenLeaseOfDeadMemberExpires(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		_, link := f.startOnOwnLink(idleHandler, graceOf(20*time.Second), withoutLog)
+		f.start("b", idleHandler)
+		<-time.After(time.Minute)
+
+		link.Refuse()
+		f.requireGraceOfA(t, 20*time.Second)
+	})
 }

@@ -121,3 +121,38 @@ func (f *fleet) makeIdleMembers(n int) []*testMember {
 	}
 	return members
 }
+
+func longRebalanceDelay(o *Options) { o.RebalanceDelay = 30 * time.Second }
+
+func TestRebalanceDelay_DoesNotApplyAfterMostMembersCrash(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		client, link := f.simulated.Client()
+		for _, id := range []string{"a", "b", "c"} {
+			f.makeWith(client, id, Fixed(f.ids...), idleHandler, withoutLog, longRebalanceDelay).run()
+		}
+
+		f.start("d", idleHandler, longRebalanceDelay)
+		f.awaitBalanced(4)
+
+		crashed := time.Now()
+		link.Refuse()
+		f.awaitOwned("d", 4)
+		f.requireWithin(crashed, f.ttl+time.Second)
+	})
+}
+
+func TestRebalanceDelay_DoesNotApplyToOnlySuccessor(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		old := f.start("old", idleHandler, longRebalanceDelay)
+		f.awaitBalanced(1)
+		f.start("new", idleHandler, longRebalanceDelay)
+		<-time.After(5 * time.Second)
+		require.Zero(t, owners(f.mirror.Snapshot())["new"])
+
+		left := time.Now()
+		old.leave()
+		f.awaitOwned("new", 4)
+		f.requireWithin(left, time.Second)
+	})
+}

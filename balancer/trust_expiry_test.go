@@ -144,3 +144,31 @@ func (m *jumpingClockMember) requireRenewalWasInTime(term *lease.Term) {
 
 	require.NoError(m.t, err, "the term has ended before its renewal")
 }
+
+// A handler ignores the end of trust. The planner must learn that without waiting for the next call of the source.
+func TestTrust_HandlerThatHangsAfterwardsLosesPartition(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		unblock := make(chan struct{})
+		defer close(unblock)
+
+		hang := func(context.Context, *Partition) error {
+			<-unblock
+			return nil
+		}
+
+		// The grace keeps the assignment as it is during the outage.
+		_, link := f.startOnOwnLink(hang, withoutLog, graceOf(time.Minute), func(o *Options) { o.SourceInterval = time.Hour })
+		f.awaitOwned("a", 1)
+		f.start("b", idleHandler)
+		<-time.After(time.Second)
+
+		link.Refuse()
+		<-time.After(f.ttl)
+		link.Heal()
+
+		healed := time.Now()
+		f.awaitOwned("b", 1)
+		f.requireWithin(healed, f.ttl)
+	})
+}

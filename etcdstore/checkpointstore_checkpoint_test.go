@@ -1,6 +1,7 @@
 package etcdstore_test
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -8,9 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/processtest"
+	"github.com/tenure-go/tenure/internal/sdkstore"
 )
 
 // A reset causes only one conflict. If an invalid checkpoint used it up, the reader's next one would undo the reset.
@@ -138,4 +141,82 @@ func TestReadCheckpoint_RejectsEmptyPartitionID(t *testing.T) {
 
 	_, _, err = a.PeekCheckpoint(harness.Context(t), a.group, "")
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+}
+
+// ErrOwnershipLost would make the only consumer close its reader.
+func TestUpdateCheckpoint_TimeoutIsNoLoss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newFleet(t).start("a")
+		owned := a.claim()
+
+		// A renewal reaches etcd just before a checkpoint, which is rejected for that reason. The same call also gains a
+		// partition whose checkpoint it has to rewrite, so it is still running at the checkpoint's deadline.
+		other := a.checkpointAt(tenure.At(41))
+		other.PartitionID = "1"
+		other.State.Ahead = "41,0,1,958"
+		require.NoError(t, a.process.Store.SetCheckpoint(t.Context(), other))
+
+		a.link.Delay(100 * time.Millisecond)
+		renewed := inBackground(func() error {
+			_, err := a.ClaimOwnership(t.Context(), append(harness.Claims(a.group, "a", []string{"1"}), owned))
+			return err
+		})
+
+		pass(10 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+
+		err := a.UpdateCheckpoint(ctx, a.checkpointAt(tenure.At(1)))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NotErrorIs(t, err, tenure.ErrOwnershipLost)
+		require.NoError(t, <-renewed)
+	})
+}
+
+// The store cannot tell a service that sets positions from a reader without a claim. One retry is enough.
+func TestUpdateCheckpoint_ServiceSucceedsWithOneRetry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		service := f.start("service")
+		service.listCheckpoints()
+
+		for _, target := range []tenure.Position{tenure.At(500), tenure.AtOffset("-1"), tenure.AtOffset("-1")} {
+			// A consumer comes and goes.
+			a := f.start("a")
+			a.claim()
+			a.checkpoint(100)
+			require.NoError(t, a.Close(t.Context()))
+
+			set := func() error {
+				service.listCheckpoints()
+				return service.UpdateCheckpoint(t.Context(), service.checkpointAt(target))
+			}
+
+			if set() != nil {
+				require.NoError(t, set())
+			}
+		}
+	})
+}
+
+func TestListCheckpoints_ForgetsHubThatDoesNotRespond(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		hub := "2026-01-01T00:00:00Z"
+		a := f.start("a")
+		a.Inspected = etcdstore.On(a.process.Store, sdkstore.Options{
+			Generation: func(context.Context, tenure.Group) string { return hub },
+		})
+		a.listCheckpoints()
+
+		// The hub is recreated. A can no longer query it, but B reads it.
+		hub = ""
+		current := tenure.At(5000).WithGeneration("2026-06-01T00:00:00Z")
+		require.NoError(t, f.start("b").UpdateCheckpoint(t.Context(), a.checkpointAt(current)))
+
+		require.Equal(t, current, a.listCheckpoints()[0].Position)
+	})
 }

@@ -187,3 +187,81 @@ func (p *processor) shareStore(name string, group tenure.Group) *processor {
 
 	return &other
 }
+
+// An error of ClaimOwnership stops the Go SDK's Processor for good.
+func TestClaimOwnership_LossBeforeGrantIsNoError(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a, b := f.start("a"), f.start("b")
+
+		// A member has left a list of events that it handled ahead, which the next claim must remove.
+		left := a.checkpointAt(tenure.At(41))
+		left.State.Ahead = "41,0,1,958"
+		require.NoError(t, f.start("member").process.Store.SetCheckpoint(t.Context(), left))
+
+		// A wins the partition, but B takes it before that write.
+		var won []tenure.Ownership
+		a.link.Delay(20 * time.Millisecond)
+		result := inBackground(func() (err error) {
+			won, err = a.ClaimOwnership(t.Context(), harness.Claims(a.group, "a", []string{"0"}))
+			return err
+		})
+
+		pass(30 * time.Millisecond)
+		b.steal(b.listOwnership()[0])
+
+		require.NoError(t, <-result)
+		require.Empty(t, won)
+	})
+}
+
+func TestListOwnership_HasOwnPartitionsAfterOutage(t *testing.T) {
+	t.Parallel()
+
+	for second := range time.Duration(10) {
+		synctest.Test(t, func(t *testing.T) {
+			a := newFleet(t).start("a")
+			a.claim()
+
+			// The listing begins at some time before the lease expires, and ends after that.
+			a.link.Refuse()
+			time.AfterFunc(20*time.Second, a.link.Heal)
+			pass(second * time.Second)
+
+			require.Len(t, a.listOwnership(), 1)
+		})
+	}
+}
+
+func TestClaimOwnership_LostPartitionStaysLost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a, b := f.start("a"), f.start("b")
+		owned := a.claim()
+		a.listCheckpoints()
+		a.checkpoint(10)
+
+		// A loses its lease, and learns afterwards that B owns the partition.
+		a.link.Refuse()
+		pass(15 * time.Second)
+		b.claim()
+		b.checkpoint(5000)
+		a.link.Heal()
+
+		won, err := a.ClaimOwnership(t.Context(), []tenure.Ownership{owned})
+		require.NoError(t, err)
+		require.Empty(t, won)
+
+		// B leaves. A leftover reader of A cannot move its checkpoint back, even after a listing.
+		require.NoError(t, b.Close(t.Context()))
+		require.Error(t, a.tryCheckpoint(11))
+		a.listCheckpoints()
+		require.Error(t, a.tryCheckpoint(11))
+
+		// Nor does A's store claim the partition by itself.
+		pass(time.Minute)
+		require.Empty(t, a.listOwnership())
+	})
+}

@@ -42,8 +42,8 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 	}
 
 	// If etcd is restored quickly, and the snapshot has our lease, nothing else shows that our keys are older now.
-	if minRevision > 0 && header.GetRevision()-minRevision > maxRevisionJump {
-		return fmt.Errorf("%w: revision has jumped from %d to %d", ErrClusterChanged, minRevision, header.GetRevision())
+	if c.revision > 0 && header.GetRevision()-c.revision > maxRevisionJump {
+		return fmt.Errorf("%w: revision has jumped from %d to %d", ErrClusterChanged, c.revision, header.GetRevision())
 	}
 
 	c.id = header.GetClusterId()

@@ -181,8 +181,8 @@ lease. When [Keeper.Term] returns a term, reclaiming is complete.
     was starved of CPU or paused.
   - [tenure.ErrLeaseGone]: etcd reported that the lease does not exist.
   - [ErrClusterChanged]: a response had a different cluster ID, or a linearizable response had a lower revision than
-    one received before its request was sent. The endpoints lead to another cluster, or this one was restored from a
-    backup.
+    one received before its request was sent, or the revision has jumped by more than 500 million, as with
+    --bump-revision. The endpoints lead to another cluster, or this one was restored from a backup.
   - [ErrKeeperClosed]: [Keeper.Close] was called.
 
 # Guarantees

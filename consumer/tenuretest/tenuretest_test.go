@@ -295,3 +295,42 @@ func (f *failingTest) reportOf(call func()) string {
 
 	return f.failures.history()
 }
+
+func TestWaitBalanced_IgnoresDroppedPartitions(t *testing.T) {
+	t.Parallel()
+
+	serve := func(ids ...string) func(context.Context, *clientv3.Client) error {
+		return func(ctx context.Context, client *clientv3.Client) error {
+			member, err := balancer.New(client, group, balancer.Fixed(ids...),
+				func(ctx context.Context, _ *balancer.Partition) error {
+					<-ctx.Done()
+					return nil
+				}, nil)
+			if err != nil {
+				return err
+			}
+
+			return member.Run(ctx)
+		}
+	}
+
+	etcd := tenuretest.Start(t, nil)
+	old := etcd.Go("a", serve("door", "roof", "yard"))
+	etcd.WaitBalanced(group, 1)
+	old.Stop()
+
+	etcd.Go("a", serve("door", "yard"))
+	require.Equal(t, map[string][]string{"a": {"door", "yard"}}, etcd.WaitBalanced(group, 1))
+}
+
+func TestGo_ReportsFailureThatIsJoinedWithCancellation(t *testing.T) {
+	t.Parallel()
+
+	test := &failingTest{TB: t}
+	replica := tenuretest.Start(test, nil).Go("a", func(ctx context.Context, _ *clientv3.Client) error {
+		<-ctx.Done()
+		return errors.Join(ctx.Err(), errors.New("flush: 40 events are lost"))
+	})
+
+	require.Contains(t, test.reportOf(replica.Stop), "40 events are lost")
+}

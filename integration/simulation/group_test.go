@@ -36,10 +36,10 @@ type group struct {
 	stated   map[string]groups.MemberRecord
 	assigned map[string][]string
 
-	beforeRestore map[string]string // the records, as they would be without the latest restore of etcd; or nil
-	stopWatching  context.CancelFunc
+	stopWatching context.CancelFunc
 
-	revision   int64 // of the change that is being checked
+	revision   int64         // of the change that is being checked
+	electedAt  time.Duration // the planner
 	writtenAt  time.Duration
 	written    string // the latest key
 	reassigned int    // times since the planner's input has changed
@@ -169,8 +169,6 @@ func (g *group) watch(from int64) {
 
 // load replaces the copy of etcd with the records of a backup.
 func (g *group) load(kvs []*mvccpb.KeyValue) {
-	g.beforeRestore = maps.Clone(g.records)
-
 	clear(g.records)
 	clear(g.stated)
 	clear(g.assigned)
@@ -226,7 +224,7 @@ func (m *member) list(context.Context) (ids []string, _ error) {
 
 	for _, p := range filter(m.group.partitions, m.lists) {
 		ids = append(ids, p.id)
-		m.listedAt[p.id] = cmp.Or(m.listedAt[p.id], m.process.w.now()+1)
+		m.everListed[p.id] = true
 	}
 
 	return ids, nil
@@ -271,9 +269,6 @@ func (g *group) follow(events []*clientv3.Event) {
 
 		before[i] = g.records[key]
 		g.records[key] = value
-		if g.beforeRestore != nil {
-			g.beforeRestore[key] = value
-		}
 
 		// All readers ignore the copy of a failure that has no lease. The planner may never learn of it.
 		isIgnored := strings.HasPrefix(key, "report/failure/") && e.Kv.Lease == 0
@@ -324,6 +319,8 @@ func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
 		g.assignmentChanged(name, decode[groups.Assignment](after).Partitions)
 	case kind == "ownership":
 		g.partition(name).ownerChanged(kv)
+	case kind == "planner" && kv.Version == 1:
+		g.electedAt = g.w.now()
 	case kind == "grace" && after == "":
 		g.named(name).gracesLast()
 	case kind == "control" && !strings.HasPrefix(name, "attempts/"):

@@ -1,8 +1,6 @@
 package simulation
 
 import (
-	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -25,7 +23,7 @@ func findKnownFailure(rule string, subject any) *knownFailure {
 }
 
 func knownFailures() []*knownFailure {
-	return slices.Concat(knownInStore(), knownInBalancer(), knownInConsumer(), knownInLedgers(), knownInLoops())
+	return slices.Concat(knownInConsumer(), knownInLedgers(), knownInLoops())
 }
 
 // about returns a condition for subjects of one type.
@@ -38,153 +36,6 @@ func about[T any](applies func(T) bool) func(any) bool {
 
 func aboutLog(applies func(*eventLog) bool) func(any) bool {
 	return about(func(p *partition) bool { return p.log != nil && applies(p.log) })
-}
-
-func aboutProcessor(applies func(*processor) bool) func(any) bool {
-	return about(func(m *member) bool { return about(applies)(m.runner) })
-}
-
-// groupOf returns the group of a rule's subject.
-func groupOf(subject any) *group {
-	switch typed := subject.(type) {
-	case *partition:
-		return typed.group
-	case *member:
-		return typed.group
-	case *group:
-		return typed
-	}
-
-	return nil
-}
-
-// isRolledBack reports whether a restore of etcd has changed a record that a member keeps, and that has not written it
-// since.
-func (g *group) isRolledBack() bool {
-	keys := g.keys("member/")
-	for _, p := range g.partitions {
-		keys = append(keys, "checkpoint/"+p.id, "report/failure/"+p.id)
-	}
-
-	differs := func(key string) bool { return g.records[key] != g.beforeRestore[key] }
-	return g.beforeRestore != nil && slices.ContainsFunc(keys, differs)
-}
-
-func knownInStore() []*knownFailure {
-	return []*knownFailure{
-		{
-			// A listing that spans the expiry of the lease has none of the caller's partitions.
-			name: "listing-omits-own-partitions", rules: []string{"readersCloseOnlyForRivals"},
-			applies: aboutProcessor(func(pr *processor) bool {
-				return errors.Is(pr.lastError, errNotListed) && !pr.w.reachesEtcd(pr.w.now())
-			}),
-		},
-		{
-			// A checkpoint that times out after the process's own renewal also matches ErrOwnershipLost.
-			name: "timeout-looks-like-loss", rules: []string{"readersCloseOnlyForRivals"},
-			applies: aboutProcessor(func(pr *processor) bool { return errors.Is(pr.lastError, context.DeadlineExceeded) }),
-		},
-		{
-			// After a lost lease, the store claims a partition by itself once its successor has left.
-			name: "store-claims-lost-partition", rules: []string{"lostPartitionsStayLost"},
-			applies: aboutProcessor(func(pr *processor) bool { return !pr.w.reachesEtcd(pr.w.now() - time.Minute) }),
-		},
-		{
-			// The fence rejects one call, not one reader.
-			name: "second-write-undoes-rewind", rules: []string{"rewindsStay"},
-			applies: about(func(p *partition) bool {
-				r := p.feed.writerOf(p.feed.checkpoint)
-				return r.of.m.program.concurrency() > 1 && r.of.readers[p] != r
-			}),
-		},
-	}
-}
-
-func knownInBalancer() []*knownFailure {
-	return []*knownFailure{
-		{
-			// Only the planner reads pauses, and a member follows its old assignment.
-			name: "paused-partition-runs", rules: []string{"barredPartitionsDoNotStart"},
-			applies: about(func(c *call) bool { return c.p.isPaused() && c.p.assignedAt <= c.p.claimedAt }),
-		},
-		{
-			// The grace is renewed regardless of the member's lease.
-			name: "hung-member-keeps-grace", rules: []string{"gracesEnd"},
-			applies: about(func(m *member) bool { return m.isHung }),
-		},
-		{
-			// Its renewals stop when the drain begins.
-			name: "drain-uses-up-grace", rules: []string{"gracesLast"},
-			applies: about(func(m *member) bool {
-				return m.process.drainedAt > 0 && m.process.w.now() >= m.process.drainedAt+m.options.Grace
-			}),
-		},
-		{
-			// A member takes the restored record of its predecessor for a live process.
-			name: "restore-ends-members", rules: []string{"membersKeepRunning"},
-			applies: about(func(m *member) bool {
-				w := m.process.w
-				return w.hasStableNames() && w.rolledBack.overlap(m.joinedAt, m.joinedAt)
-			}),
-		},
-		{
-			// A member's first record does not say which partitions it lacks.
-			name: "unlisted-partition-is-assigned", rules: []string{"unlistedPartitionsAreNotAssigned"},
-			applies: about(func(m *member) bool {
-				return len(m.group.stated[m.process.name].Lacks) == 0 || m.process.w.now() < m.joinedAt+2*tick
-			}),
-		},
-		{
-			// If one member lacks partitions, they never move among the others.
-			name: "short-list-stops-balancing", rules: []string{"plansAreFair"},
-			applies: about(func(g *group) bool { return !g.hasEqualLists() }),
-		},
-		{
-			// The partitions of members that have left wait for RebalanceDelay.
-			name: "orphans-wait-for-delay", rules: []string{"partitionsAreOwned"},
-			applies: about(func(p *partition) bool {
-				w := p.group.w
-				return w.now() < w.changedAt+w.options.RebalanceDelay.get()+5*tick && w.options.RebalanceDelay > 0
-			}),
-		},
-		{
-			// After a lost lease, the planner takes the members for newcomers again.
-			name: "planner-waits-again", rules: []string{"partitionsAreOwned"},
-			applies: about(func(p *partition) bool {
-				w := p.group.w
-				return p.lastOwner == nil && !w.reachesEtcd(w.now()-w.options.RebalanceDelay.get())
-			}),
-		},
-		{
-			// If the backup has a member's lease, and etcd is back before trust ends, the member does not notice the restore.
-			name: "restore-goes-unnoticed",
-			rules: []string{
-				"partitionsAreOwned", "plansAreFair", "healthFollowsChecks", "brokenMachinesAreDrained", "groupsCatchUp",
-				"failuresAreReported", "failuresAreCleared", "reportedEventIsToBlame",
-			},
-			applies: func(subject any) bool { return groupOf(subject).isRolledBack() }, endsRun: true,
-		},
-		{
-			// A member that is assigned a partition before its source lists that waits for a second, not for the source.
-			name: "new-partition-waits-a-second", rules: []string{"handoversAreFast"},
-			applies: about(func(p *partition) bool { return p.handover.to.listedAt[p.id] > p.handover.releasedAt-tick }),
-		},
-		{
-			// The promise of 45 s omits the drain timeout.
-			name: "broken-machine-drains-slowly", rules: []string{"brokenMachinesAreDrained"},
-			applies: about(func(m *member) bool {
-				return m.share() == 0 && (m.hasCall() || m.process.w.now() < m.callEndedAt+tick)
-			}),
-		},
-		{
-			// The planner is told of a hung call only if that has stalled, and otherwise with the next call of the source.
-			name: "hung-call-waits-for-source", rules: []string{"hungCallsLosePartition"},
-			applies: about(func(c *call) bool {
-				w := c.world()
-				return (c.p.owner != c.by || c.p.token != c.token) && w.within(w.sourceInterval(), c, false)
-			}),
-		},
-	}
 }
 
 func knownInConsumer() []*knownFailure {

@@ -79,7 +79,6 @@ type process struct {
 
 	state      processState
 	stoppedAt  time.Duration
-	drainedAt  time.Duration // when it got SIGTERM, or 0
 	hangsUntil time.Duration
 
 	faults  spans         // while its writes may not reach etcd
@@ -111,9 +110,9 @@ type member struct {
 	options balancer.Options
 	runner  runner
 
-	listedAt   map[string]time.Duration // when its source has first listed a partition
-	groupsList string                   // the record of the partitions, when it called its source before joining
-	isHung     bool                     // Its loop is blocked.
+	everListed map[string]bool // by its source
+	groupsList string          // the record of the partitions, when it called its source before joining
+	isHung     bool            // Its loop is blocked.
 
 	joinedAt    time.Duration
 	leftAt      time.Duration // when its lease has last ended
@@ -209,7 +208,7 @@ func (p *process) newMember(g *group) *member {
 	w := p.w
 	m := &member{
 		process: p, group: g, program: g.spec.Program.with(w.release),
-		listedAt: make(map[string]time.Duration), hasFailedIn: make(map[*partition]bool),
+		everListed: make(map[string]bool), hasFailedIn: make(map[*partition]bool),
 	}
 	m.options = balancer.Options{
 		OwnerID:            p.name,
@@ -389,7 +388,6 @@ func (p *process) stop() {
 
 	p.w.tracef("%s stops", p.id)
 	p.state = processStopping
-	p.drainedAt = p.w.now()
 	p.stoppedAt = p.w.now()
 	p.w.fleetChanged()
 	p.cancel()

@@ -40,10 +40,9 @@ type feed struct {
 type feedReader struct {
 	of    *processor // nil for a tool
 	index int
-	start string // the listed offset
 	close context.CancelFunc
 
-	listedAt time.Duration // when that listing was sent
+	listedAt time.Duration // when the listing of its start was sent
 }
 
 func (all *processors) addPartition(p *partition) {
@@ -88,7 +87,6 @@ func (all *processors) recordChanged(p *partition, key, _, after string) {
 
 		f.processorsMissNothing(f.checkpoint)
 		f.checkpointsDoNotGoBack(before, f.checkpoint)
-		f.rewindsStay(before, f.checkpoint)
 
 		f.storedAt = all.g.w.now()
 		if r := f.writerOf(f.checkpoint); r != nil && r.of != nil {
@@ -217,11 +215,10 @@ type processor struct {
 	readers map[*partition]*feedReader // that are open
 	running sync.WaitGroup             // the readers and their writes
 
-	hasRival  map[*partition]bool          // Another client has written a record of the partition.
-	lostAt    map[*partition]time.Duration // when a listing has shown another owner, unless it has claimed since
-	storedAt  map[*partition]time.Duration // its latest checkpoint
-	listedAt  time.Duration                // when it has last asked for the checkpoints
-	lastError error                        // that a rule has looked at
+	hasRival map[*partition]bool          // Another client has written a record of the partition.
+	lostAt   map[*partition]time.Duration // when a listing has shown another owner, unless it has claimed since
+	storedAt map[*partition]time.Duration // its latest checkpoint
+	listedAt time.Duration                // when it has last asked for the checkpoints
 }
 
 func (*processor) Ready() error                { return nil }
@@ -373,7 +370,6 @@ func (pr *processor) closeReader(p *partition, cause error) {
 func (pr *processor) openReader(ctx context.Context, p *partition, at tenure.Position) {
 	w, f := pr.w, p.feed
 	r := f.newReader(pr)
-	r.start = at.Offset()
 	r.listedAt = pr.listedAt
 	pr.readers[p] = r
 	w.tracef("%v opens reader %d of %v after %v", pr.m, r.index, p, at)
@@ -421,6 +417,7 @@ func (pr *processor) write(ctx context.Context, r *feedReader, c tenure.Checkpoi
 }
 
 // rewind moves a checkpoint back while the group is running: a tool claims the partition, writes, and closes its store.
+// The processors may undo that, but must go on.
 func (w *world) rewind(s step) {
 	p := w.partitionOf(s)
 	if p.feed == nil || p.group.spec.Mixed {

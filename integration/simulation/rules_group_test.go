@@ -127,14 +127,14 @@ func (p *partition) handoversAreFast(h *handover) {
 // A member is not assigned a partition that the group had before it joined, and that its source has never listed.
 func (m *member) unlistedPartitionsAreNotAssigned(id string) {
 	if m.isPresent() && m.group.spec.Kind != kindJob && strings.Contains(m.groupsList, strconv.Quote(id)) {
-		m.expectf(m.listedAt[id] > 0, "it is assigned %s", id)
+		m.expectf(m.everListed[id], "it is assigned %s", id)
 	}
 }
 
 // No call belongs to a claim that came after the pause of its partition, or to a partition that was never listed.
 func (c *call) barredPartitionsDoNotStart() {
 	c.expectf(!c.p.isPaused() || c.token < c.p.pauseRevision, "it was claimed after the pause")
-	c.expectf(c.by.listedAt[c.p.id] > 0 || c.p.part != nil, "its source has never listed it")
+	c.expectf(c.by.everListed[c.p.id] || c.p.part != nil, "its source has never listed it")
 }
 
 // A stalled call is canceled. One that ignores that does not keep its partition from another member.
@@ -159,11 +159,11 @@ func (m *member) gracesLast() {
 	}
 }
 
-// It ends within the TTL and the grace.
+// It lasts no longer.
 func (m *member) gracesEnd() {
 	if w := m.process.w; m.options.Grace > 0 && m.hasLeft() {
 		hasEnded := m.group.records["grace/"+m.process.name] == ""
-		m.expectf(w.within(w.leaseTTL()+m.options.Grace+tick, m, hasEnded), "it left at %v", m.leftAt)
+		m.expectf(w.within(m.options.Grace+w.leaseTTL()/3, m, hasEnded), "it left at %v", m.leftAt)
 	}
 }
 
@@ -265,7 +265,7 @@ func (m *member) healthFollowsChecks() {
 	}
 }
 
-// If at least half of the members are healthy, one whose check fails has no partition within 45 s.
+// If at least half of the members are healthy, one whose check fails is assigned no partition within 45 s.
 func (m *member) brokenMachinesAreDrained() {
 	g := m.group
 	eligible := filter(g.members, (*member).isEligible)
@@ -273,7 +273,8 @@ func (m *member) brokenMachinesAreDrained() {
 	isStable := len(g.stated) == count(g.members, (*member).isPresent)
 
 	if m.isBroken() && isMinority && isStable && !g.hasPins() {
-		m.expectf(g.w.within(45*time.Second, m, m.share()+len(m.owned()) == 0), "it keeps its share: %v", g)
+		m.expectf(g.w.within(45*time.Second, m, m.share() == 0), "it keeps its share: %v", g)
+		m.expectf(g.w.within(45*time.Second+g.w.drainTimeout(), m, len(m.owned()) == 0), "it does not drain: %v", g)
 	}
 }
 

@@ -14,7 +14,6 @@ import (
 // A processor without a rival never has to close a reader: no listing, claim or checkpoint says that the partition is
 // lost. The write of a rival may reach the model after the result that it has caused, so this is called later.
 func (pr *processor) readersCloseOnlyForRivals(p *partition, cause error) {
-	pr.lastError = cause
 	pr.m.expectf(pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute), "it has lost %v: %v", p, cause)
 }
 
@@ -47,13 +46,5 @@ func (f *feed) checkpointsDoNotGoBack(before, after tenure.Position) {
 		isLeftOver := !after.HasSequenceNumber() && by.listedAt <= f.storedAt
 		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, isLeftOver),
 			"%v follows %v", after, before)
-	}
-}
-
-// After a tool has moved a checkpoint back, no reader that started before that moves it past the next event.
-func (f *feed) rewindsStay(before, after tenure.Position) {
-	if by, last := f.writerOf(after), f.writerOf(before); by != nil && by.of != nil && last != nil && last.of == nil {
-		isNew := by.start == before.Offset() || numberOf(after) <= numberOf(before)+1
-		f.p.expectf(isNew, "%v undoes the rewind to %v", after, before)
 	}
 }

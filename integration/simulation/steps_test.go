@@ -255,9 +255,10 @@ func (w *world) addPartition(s step) {
 	}
 }
 
-// listsChanged gives members the time to call their sources. An empty list counts only the second time.
+// listsChanged gives members the time to call their sources. An empty list counts only the second time. If the
+// lists then differ, the planner waits for two more intervals before it balances.
 func (w *world) listsChanged() {
-	w.unsettle(2 * w.sourceInterval())
+	w.unsettle(4 * w.sourceInterval())
 	w.stir(2 * w.sourceInterval())
 }
 

@@ -23,7 +23,8 @@ type transition struct {
 }
 
 // follow accounts for a round's state, and returns the partitions that stay with their owners. A transition ends when
-// the lists agree and have not changed for a moment, or after all members have had the time to call their sources.
+// the lists agree and have not changed for a moment, or after two intervals: one for the change to reach all sources,
+// and one for the members to call them.
 func (t *transition) follow(s *state, sourceInterval time.Duration, now time.Time) (staying []string) {
 	hasChanged := s.digest != t.digest
 	hasNewcomer := false
@@ -45,7 +46,7 @@ func (t *transition) follow(s *state, sourceInterval time.Duration, now time.Tim
 	case t.staying == nil && hasChanged:
 		t.staying = t.partitions
 		t.began = now
-	case now.Sub(t.began) > sourceInterval+planEvery, now.Sub(t.changedAt) > planEvery && s.members.listsAgree():
+	case now.Sub(t.began) > 2*sourceInterval+planEvery, now.Sub(t.changedAt) > planEvery && s.members.listsAgree():
 		t.staying = nil
 	}
 

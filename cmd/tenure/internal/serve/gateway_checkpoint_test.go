@@ -370,3 +370,24 @@ func TestContainer_WarnsIfGroupHadAnother(t *testing.T) {
 		require.Equal(f, 1, warnings())
 	})
 }
+
+// Python's receive(partition_id="0") never claims. Without a checkpoint, it would start at the latest event.
+func TestListCheckpoints_NeverOmitsOneWithoutOffset(t *testing.T) {
+	simulate(t, func(f *fleet) {
+		java := f.start("java", "java")
+		java.take("0")
+		written := java.send("PUT "+folder+"checkpoint/0?comp=metadata", "x-ms-meta-sequencenumber: 60")
+		require.Equal(f, http.StatusOK, written.status)
+		java.stopGateway()
+
+		p := f.start("a", "python")
+		listed, err := p.store.ListCheckpoints(p.ctx, "Example:5671", "Orders", "$Default", nil)
+		require.NoError(f, err)
+		require.Len(f, listed, 1)
+		require.Equal(f, "-1", *listed[0].Offset)
+		require.NotZero(f, f.logs.FilterMessageSnippet("it starts at the first event").Len())
+
+		// Its reader makes progress from there.
+		require.NoError(f, p.checkpoint("0", 5))
+	})
+}

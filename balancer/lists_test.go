@@ -1,0 +1,137 @@
+package balancer
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
+)
+
+// changingList is a source whose list the test replaces.
+type changingList struct{ ids atomic.Pointer[[]string] }
+
+func newChangingList(ids []string) *changingList {
+	l := new(changingList)
+	l.set(ids)
+
+	return l
+}
+
+func (l *changingList) set(ids []string) { l.ids.Store(&ids) }
+
+func (l *changingList) list(context.Context) ([]string, error) {
+	<-time.After(50 * time.Millisecond)
+	return *l.ids.Load(), nil
+}
+
+// The group's list still has the partitions of former tenants.
+func TestLists_RestartGetsNoDroppedPartitions(t *testing.T) {
+	simulate(t, 12, func(t *testing.T, f *fleet) {
+		source := newChangingList(numbered(24))
+		start := func(id string) *testMember {
+			m := f.make(id, source.list, idleHandler, graceOf(time.Minute))
+			m.run()
+
+			return m
+		}
+
+		start("a")
+		f.plannerOf("")
+		start("b")
+		c := start("c")
+		<-time.After(10 * time.Second)
+
+		source.set(f.ids)
+		<-time.After(2 * time.Minute)
+		before := f.awaitBalanced(3)
+
+		// A restart within the grace claims only the member's own four.
+		c.leave()
+		start("c")
+		<-time.After(time.Minute)
+		require.Equal(t, 4, f.claims(before.Revision))
+	})
+}
+
+func TestLists_ShortOneLeavesOthersEven(t *testing.T) {
+	simulate(t, 22, func(t *testing.T, f *fleet) {
+		f.make("old", Fixed("0", "1"), idleHandler).run()
+		f.start("a", idleHandler)
+		<-time.After(time.Minute)
+
+		for _, id := range []string{"b", "c", "d"} {
+			f.start(id, idleHandler)
+		}
+
+		<-time.After(time.Second)
+		require.Equal(t, map[string]int{"old": 2, "a": 5, "b": 5, "c": 5, "d": 5}, owners(f.mirror.Snapshot()))
+	})
+}
+
+func TestLists_ReplacementRestartsNoOtherPartition(t *testing.T) {
+	t.Parallel()
+
+	// The members get the new list together, or one after the other.
+	for _, apart := range []time.Duration{0, 4 * time.Second} {
+		inBubble(t, 30, func(t *testing.T, f *fleet) {
+			var sources []*changingList
+			for _, id := range []string{"a", "b", "c"} {
+				sources = append(sources, newChangingList(f.ids))
+				f.make(id, sources[len(sources)-1].list, idleHandler).run()
+			}
+
+			<-time.After(59 * time.Second)
+			before := f.awaitBalanced(3)
+
+			// Three partitions of one member are replaced.
+			kept := without(f.ids, sortedPartitionsOf(before, "b")[:3])
+			for _, source := range sources {
+				source.set(slices.Concat(kept, []string{"00", "15a", "x"}))
+				<-time.After(apart)
+			}
+
+			<-time.After(2 * time.Minute)
+			after := f.mirror.Snapshot()
+			require.Equal(t, map[string]int{"a": 10, "b": 10, "c": 10}, owners(after))
+
+			for _, id := range kept {
+				require.Equal(t, before.Ownerships[id].ETag, after.Ownerships[id].ETag, "partition %s, %v apart", id, apart)
+			}
+		})
+	}
+}
+
+func TestLists_MemberWithdrawsWhatItLackedBeforeOutage(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		source := newChangingList(f.ids)
+
+		// The member loses its connection while it reports a partition as missing. Its source then lists that again.
+		var link *etcdsim.Link
+		var hasReported atomic.Bool
+		client, link := f.simulated.Client(beforeEachRequest(func(request any) error {
+			isReport := strings.Contains(string(findPut(request, f.key("member", "a")).GetValue()), `"lacks":["`)
+			if isReport && !hasReported.Swap(true) {
+				source.set(f.ids)
+				link.Refuse()
+				time.AfterFunc(40*time.Second, link.Heal)
+			}
+
+			return nil
+		}))
+
+		f.makeWith(client, "a", source.list, idleHandler, withoutLog).run()
+		f.awaitOwned("a", 2)
+		source.set([]string{"0", "2"})
+
+		<-time.After(5 * time.Minute)
+		require.True(t, hasReported.Load())
+		require.Equal(t, f.ids, sortedPartitionsOf(f.mirror.Snapshot(), "a"))
+	})
+}
