@@ -183,7 +183,7 @@ const (
 // returned, or empty if the partition was not listed. Fields other than these and OwnerID are not stored.
 //
 // A claim succeeds if its ETag matches the record, or if there is no record. The exception is a partition whose
-// checkpoint cannot be decoded. It is not granted, because the Processor would start at the end of the stream.
+// checkpoint cannot be decoded. It is not granted, because the Processor would repeat the whole stream.
 //
 // Claim each partition again at least once a minute. The lease keeps an ownership that is not renewed, but other
 // Processors see it age and take it, and after two minutes, so do members of package balancer.

@@ -139,6 +139,15 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 		return
 	}
 
+	// A Processor's checkpoint has waited out an outage, and arrives before the reclaim. The record has merely expired
+	// with its lease, so the reclaim decides whether the partition is lost.
+	if expiry := known.term.Err(); expiry != nil && found == nil && claim.record.Processor {
+		claim.end(expiry)
+		claim.reject(fmt.Errorf("%w: the lease was lost", tenure.ErrOwnershipLost))
+
+		return
+	}
+
 	why := claim.whyLost(found, checkpoint)
 
 	// A member of package balancer logs the loss itself.

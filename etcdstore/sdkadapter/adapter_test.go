@@ -173,11 +173,13 @@ func TestStore_ToleratesCorruptRecords(t *testing.T) {
 		require.False(t, ownership.LastModifiedTime.Before(before))
 	}
 
-	// The corrupt checkpoint is omitted.
-	require.Equal(t, []azeventhubs.Checkpoint{p.checkpoint("3", 7)}, p.listCheckpoints())
+	// The corrupt checkpoint is listed as the position before the first event.
+	corrupt := p.checkpoint("2", -1)
+	corrupt.Offset = new("-1")
+	require.Equal(t, []azeventhubs.Checkpoint{corrupt, p.checkpoint("3", 7)}, p.listCheckpoints())
 	require.NotZero(t, logs.FilterMessageSnippet("checkpoint").Len())
 
-	// Only its partition cannot be claimed, because the reader would start at the end of the stream.
+	// Only its partition cannot be claimed, because the reader would repeat the whole stream.
 	won := p.claim(as("ann", listed[0]), as("ann", listed[1]), p.ownership("ann", "2"), p.ownership("ann", "3"))
 	require.ElementsMatch(t, []string{"0", "1", "3"}, partitionsOf(won))
 	require.Len(t, p.listOwnership(), 3)

@@ -65,6 +65,10 @@ func TestVectors_Controls(t *testing.T) {
 	for _, v := range all.BadControls {
 		controls := newControls()
 		vectors.RequireError(t, v.BadExample, controls.set(v.Name, []byte(v.Value)))
+
+		// Only a pause counts nevertheless.
+		require.Equal(t, v.Name == "pause/0", controls.Has("0", Pause), v.Why)
+		clear(controls.Paused)
 		require.Empty(t, cmp.Diff(newControls(), controls), v.Why)
 	}
 }

@@ -111,13 +111,17 @@ var records = []test{
 		t.winOne(t.a, as("ann", owned))
 	}},
 
-	{name: "a listing omits corrupt checkpoints, and returns the others", run: func(t *scope) {
+	{name: "a corrupt checkpoint is listed as the position before the first event", run: func(t *scope) {
 		require.NoError(t, t.update(t.a, "0", 7))
+
+		want := map[string]int64{"0": 7}
 		for i, value := range corruptCheckpoints {
-			t.put(checkpointKind, fmt.Sprint("corrupt ", i), value)
+			id := fmt.Sprint("corrupt ", i)
+			t.put(checkpointKind, id, value)
+			want[id] = -1
 		}
 
-		require.Equal(t, map[string]int64{"0": 7}, t.positions())
+		require.Equal(t, want, t.positions())
 	}},
 
 	// If they were omitted, a Processor would claim them without an ETag, and always lose.

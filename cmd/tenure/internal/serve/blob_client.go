@@ -325,8 +325,7 @@ func (c *blobClient) holdOff(group tenure.Group, l *listing) bool {
 
 	g.term = l.term
 
-	// Restore the records that have vanished since the latest listing. This includes the client's own: the store does not
-	// reclaim a partition whose pending checkpoint has already found the record gone.
+	// Restore the records that have vanished since the latest listing.
 	holdsOff := time.Now().Before(g.holdOffUntil)
 	for id, o := range g.records {
 		if holdsOff && l.entries[id] == nil {
