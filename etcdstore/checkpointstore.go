@@ -1,6 +1,7 @@
 package etcdstore
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -157,8 +158,9 @@ type processorGroup struct {
 	owner string        // the owner ID of the latest claim that had one
 	round time.Duration // the length of the Processor's round, as measured by the latest renewal
 
-	hub      string // the latest result of options.Generation
-	hubAsked bool   // whether it has been called
+	hub         string // the latest result of options.Generation that was not "", see also correctHub
+	hubAsked    bool   // whether it has been called
+	hubIsSilent bool   // whether its latest result was ""
 
 	// absent is the arbiter of all partitions without a reader. They had no checkpoint in any listing, but a listing may
 	// still have opened them. It is nil before the first listing.
@@ -241,8 +243,7 @@ func (g *processorGroup) reader(id string) *reader {
 	return g.readers[id]
 }
 
-// askHub identifies a group's event hub. If the hub does not respond, it returns "". An earlier result would not do: if
-// the hub has been recreated since, we would take the current hub's checkpoints for those of a deleted one.
+// askHub identifies a group's event hub. If the hub does not respond, it returns the last known result, or "".
 func (cs *CheckpointStore) askHub(ctx context.Context, name tenure.Group) string {
 	if cs.options.Generation == nil {
 		return ""
@@ -255,7 +256,33 @@ func (cs *CheckpointStore) askHub(ctx context.Context, name tenure.Group) string
 
 	g := cs.group(name)
 	g.hubAsked = true
-	g.hub = hub
+	g.hubIsSilent = hub == ""
+	g.hub = cmp.Or(hub, g.hub)
+
+	return g.hub
+}
+
+// correctHub returns a result of askHub, unless a stored checkpoint shows that it is out of date.
+//
+// Suppose that the hub is recreated, and this process cannot query the new one. It would take the checkpoints of those
+// that can for a deleted hub's, and replay the partitions. If it forgot its last result instead, a single timeout would
+// let it start at a deleted hub's checkpoint, and skip events.
+func (cs *CheckpointStore) correctHub(name tenure.Group, hub string, stored tenure.Position) string {
+	if isSameHub(hub, stored.Generation()) {
+		return hub
+	}
+
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+
+	known, errKnown := time.Parse(time.RFC3339Nano, hub)
+	found, errFound := time.Parse(time.RFC3339Nano, stored.Generation())
+	isLater := errKnown == nil && errFound == nil && found.After(known)
+
+	if g := cs.group(name); g.hubIsSilent && isLater {
+		g.hub = stored.Generation()
+		return g.hub
+	}
 
 	return hub
 }

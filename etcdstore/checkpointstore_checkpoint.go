@@ -51,7 +51,12 @@ func (cs *CheckpointStore) ListCheckpoints(ctx context.Context, group tenure.Gro
 		c, found[id], err = cs.decode(kv)
 		c.Group = group
 		c.PartitionID = id
-		checkpoints = append(checkpoints, cs.toListed(cs.startIn(hub, c), err))
+		checkpoints = append(checkpoints, cs.toListed(c, err))
+		hub = cs.correctHub(name, hub, c.Position)
+	}
+
+	for i, c := range checkpoints {
+		checkpoints[i] = cs.startIn(hub, c)
 	}
 
 	cs.mu.Lock()
@@ -139,9 +144,10 @@ func (cs *CheckpointStore) versions(name tenure.Group) map[string]int {
 	return versions
 }
 
-// list shows a partition's arbiter a listed checkpoint. before is the result of versions. The caller must hold the mutex.
+// list shows a partition's arbiter a listed checkpoint. before is the result of versions. The caller must hold the
+// mutex.
 func (cs *CheckpointStore) list(g *processorGroup, id string, s sighting, hub string, before map[string]int) {
-	// Suppose that etcd lists checkpoint 10, and before the response arrives, a claim shows the arbiter 20. The arbiter would
+	// Suppose that etcd lists checkpoint 10, and before the response arrives, a claim shows the arbiter 20. It would
 	// take the 10 for a reset. So if the arbiter has changed since the listing was sent, only the listing's hub counts.
 	version, existed := before[id]
 	if r := g.readers[id]; r != nil && (!existed || version != r.arbiter.version()) {

@@ -201,7 +201,7 @@ func TestUpdateCheckpoint_ServiceSucceedsWithOneRetry(t *testing.T) {
 	})
 }
 
-func TestListCheckpoints_ForgetsHubThatDoesNotRespond(t *testing.T) {
+func TestListCheckpoints_OrdersHubsIfNoneResponds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -212,11 +212,22 @@ func TestListCheckpoints_ForgetsHubThatDoesNotRespond(t *testing.T) {
 		})
 		a.listCheckpoints()
 
-		// The hub is recreated. A can no longer query it, but B reads it.
+		// The hub stops responding. An earlier hub's checkpoint still does not count.
 		hub = ""
+		earlier := tenure.At(5000).WithGeneration("2025-01-01T00:00:00Z")
+		require.NoError(t, f.start("c").UpdateCheckpoint(t.Context(), a.checkpointAt(earlier)))
+		require.EqualValues(t, -1, a.listCheckpoints()[0].Position.SequenceNumber())
+
+		// The hub is recreated, and B reads it.
 		current := tenure.At(5000).WithGeneration("2026-06-01T00:00:00Z")
 		require.NoError(t, f.start("b").UpdateCheckpoint(t.Context(), a.checkpointAt(current)))
 
 		require.Equal(t, current, a.listCheckpoints()[0].Position)
+
+		// A continues there, and its checkpoints are the new hub's too.
+		a.claim()
+		a.listCheckpoints()
+		a.checkpoint(6000)
+		require.Equal(t, current.Generation(), a.storedCheckpoint().Position.Generation())
 	})
 }

@@ -45,6 +45,8 @@ func (g gatewayStore) ReadCheckpoint(
 		return c, false, err
 	}
 
+	hub = g.correctHub(group, hub, c.Position)
+
 	g.mu.Lock()
 	g.list(g.group(group), id, g.sightingOf(kv), hub, before)
 	g.mu.Unlock()

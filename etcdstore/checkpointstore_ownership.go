@@ -143,8 +143,8 @@ func (cs *CheckpointStore) listOwnership(
 	return listed, at, nil
 }
 
-// readInOneTerm returns records that were read while the lease was trusted. If that expires before or during a read, the
-// process's records are missing until the store has reclaimed them, and the Processor would close its readers.
+// readInOneTerm returns records that were read while the lease was trusted. If that expires before or during a read,
+// the process's records are missing until the store has reclaimed them, and the Processor would close its readers.
 func (cs *CheckpointStore) readInOneTerm(ctx context.Context, reads ...clientv3.Op) (txn.Result, error) {
 	for {
 		term, err := cs.session.Term(ctx)

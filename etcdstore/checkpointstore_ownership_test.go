@@ -219,7 +219,7 @@ func TestClaimOwnership_LossBeforeGrantIsNoError(t *testing.T) {
 func TestListOwnership_HasOwnPartitionsAfterOutage(t *testing.T) {
 	t.Parallel()
 
-	for second := range time.Duration(10) {
+	for second := range 10 {
 		synctest.Test(t, func(t *testing.T) {
 			a := newFleet(t).start("a")
 			a.claim()
@@ -227,7 +227,7 @@ func TestListOwnership_HasOwnPartitionsAfterOutage(t *testing.T) {
 			// The listing begins at some time before the lease expires, and ends after that.
 			a.link.Refuse()
 			time.AfterFunc(20*time.Second, a.link.Heal)
-			pass(second * time.Second)
+			pass(time.Duration(second) * time.Second)
 
 			require.Len(t, a.listOwnership(), 1)
 		})

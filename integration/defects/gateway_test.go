@@ -27,7 +27,7 @@ func gateway() []Defect {
 			edit(store, "checkpointstore_checkpoint.go", ` || cs.options.UnknownReaders`, ``),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
 		{"A restarted sidecar takes another writer's checkpoint for one that the readers know", []build.Edit{
-			edit(store, "checkpointstore_ownership.go", `f.state = overtaken`, `f.state = starting`),
+			edit(store, "arbiter.go", `a.state = overtaken`, `a.state = starting`),
 		}, Finder{serve, "TestCheckpoint_ResetDuringSidecarRestartIsReported"}},
 		{"A listing that reveals a new hub lets a reader of the old one skip its events", []build.Edit{
 			edit(store, "arbiter.go", `a.lowerCeiling(reached)`, `_ = reached`),

@@ -371,7 +371,7 @@ func (c *blobClient) hideFailedClaims(ctx context.Context, group tenure.Group, l
 func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([]blob, error) {
 	listed, err := c.process.store.ListCheckpoints(ctx, group)
 
-	var blobs []blob
+	blobs := make([]blob, 0, len(listed))
 	for _, cp := range listed {
 		blobs = append(blobs, checkpointBlob(cp))
 	}
