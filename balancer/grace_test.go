@@ -324,3 +324,22 @@ func TestGrace_BeginsWhenLeaseOfDeadMemberExpires(t *testing.T) {
 		f.requireGraceOfA(t, 20*time.Second)
 	})
 }
+
+func TestGrace_IsBackWithNewLease(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		_, link := f.startOnOwnLink(idleHandler, graceOf(20*time.Second), withoutLog)
+		f.start("b", idleHandler)
+		f.awaitBalanced(2)
+
+		// The grace expires in an outage.
+		link.Refuse()
+		<-time.After(time.Minute)
+		link.Heal()
+		f.awaitOwned("a", 2)
+
+		// The member is cut off again before the first renewal.
+		link.Refuse()
+		f.requireGraceOfA(t, 20*time.Second)
+	})
+}

@@ -135,3 +135,22 @@ func TestLists_MemberWithdrawsWhatItLackedBeforeOutage(t *testing.T) {
 		require.Equal(t, f.ids, sortedPartitionsOf(f.mirror.Snapshot(), "a"))
 	})
 }
+
+func TestLists_DroppedPartitionDoesNotRestartAfterOutage(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		var starts atomic.Int64
+		source := newChangingList(f.ids)
+		client, link := f.simulated.Client()
+		f.makeWith(client, "a", source.list, countStarts(&starts), withoutLog).run()
+		<-time.After(time.Second)
+
+		link.Refuse()
+		source.set([]string{"1"})
+		<-time.After(time.Minute)
+		link.Heal()
+
+		<-time.After(time.Minute)
+		require.EqualValues(t, 1, starts.Load())
+		require.Equal(t, []string{"1"}, sortedPartitionsOf(f.mirror.Snapshot(), "a"))
+	})
+}

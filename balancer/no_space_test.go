@@ -91,3 +91,16 @@ func TestNoSpace_MemberKeepsReassignedPartitions(t *testing.T) {
 
 // smallQuota makes an etcd quick to fill up.
 func smallQuota(config *embed.Config) { config.QuotaBackendBytes = 1 << 20 }
+
+func TestNoSpace_GraceDoesNotDelayShutdown(t *testing.T) {
+	simulate(t, 1, func(_ *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		a := f.start("a", idleHandler, graceOf(20*time.Second), withoutLog)
+		f.awaitBalanced(1)
+		f.simulated.SetNoSpace(true)
+
+		began := time.Now()
+		a.leave()
+		f.requireWithin(began, 3*time.Second)
+	})
+}

@@ -125,7 +125,7 @@ func (f *fleet) makeIdleMembers(n int) []*testMember {
 func longRebalanceDelay(o *Options) { o.RebalanceDelay = 30 * time.Second }
 
 func TestRebalanceDelay_DoesNotApplyAfterMostMembersCrash(t *testing.T) {
-	simulate(t, 4, func(t *testing.T, f *fleet) {
+	simulate(t, 4, func(_ *testing.T, f *fleet) {
 		f.ttl = 10 * time.Second
 		client, link := f.simulated.Client()
 		for _, id := range []string{"a", "b", "c"} {
@@ -154,5 +154,19 @@ func TestRebalanceDelay_DoesNotApplyToOnlySuccessor(t *testing.T) {
 		old.leave()
 		f.awaitOwned("new", 4)
 		f.requireWithin(left, time.Second)
+	})
+}
+
+func TestRebalanceDelay_DoesNotApplyIfOnlyOwnerIsDrained(t *testing.T) {
+	simulate(t, 4, func(_ *testing.T, f *fleet) {
+		f.start("old", idleHandler, longRebalanceDelay)
+		f.awaitBalanced(1)
+		f.start("new", idleHandler, longRebalanceDelay)
+		<-time.After(5100 * time.Millisecond)
+
+		drained := time.Now()
+		f.putControl("drain/old")
+		f.awaitOwned("new", 4)
+		f.requireWithin(drained, 100*time.Millisecond)
 	})
 }

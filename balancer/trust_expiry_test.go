@@ -147,7 +147,7 @@ func (m *jumpingClockMember) requireRenewalWasInTime(term *lease.Term) {
 
 // A handler ignores the end of trust. The planner must learn that without waiting for the next call of the source.
 func TestTrust_HandlerThatHangsAfterwardsLosesPartition(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, f *fleet) {
+	simulate(t, 1, func(_ *testing.T, f *fleet) {
 		f.ttl = 10 * time.Second
 		unblock := make(chan struct{})
 		defer close(unblock)

@@ -130,19 +130,31 @@ func (g *Grace) keep(ctx context.Context) {
 		})
 
 	for {
+		// The grant of a new lease counts as a renewal too.
+		term, err := g.store.Session.Term(ctx)
+		if err != nil {
+			return
+		}
+
+		g.refresh(ctx)
+
 		select {
 		case <-ctx.Done():
 			return
 		case <-renewed:
+		case <-term.Done():
 		}
+	}
+}
 
-		if g.renew(ctx) {
-			continue
-		}
+// refresh renews the lease, or replaces it.
+func (g *Grace) refresh(ctx context.Context) {
+	if g.renew(ctx) {
+		return
+	}
 
-		if err := g.put(ctx); err != nil && ctx.Err() == nil {
-			g.store.Session.Log.Warn("grace lost (will retry)", zap.String("key", g.key), zap.Error(err))
-		}
+	if err := g.put(ctx); err != nil && ctx.Err() == nil {
+		g.store.Session.Log.Warn("grace lost (will retry)", zap.String("key", g.key), zap.Error(err))
 	}
 }
 
