@@ -1,28 +1,44 @@
 package plan
 
-import "slices"
+import (
+	"math"
+	"slices"
+)
 
 // chains balances by count if members are barred from partitions.
 //
 // Single moves are not enough then. Suppose that a has 6 partitions, b has 5 and c has 4, and that c is barred from all
-// of a's. Then a has to give one to b, and b one to c. If no such chain leads from a member to one with a lower load, the
-// balance is the best possible (Harvey et al., "Semi-matchings for bipartite graphs and load balancing", 2006).
+// of a's. Then a has to give one to b, and b one to c. If no such chain leads from a member to one with a lower load,
+// the balance is the best possible (Harvey et al., "Semi-matchings for bipartite graphs and load balancing", 2006).
 type chains struct {
 	*assignment
 
 	own   [][]int // by member, the partitions that may move; the last ones move first
 	class []int   // by partition; equal if the same members are excluded
+
+	// enough is the latest receiver, as it was before it got its partition. A search stops at a member whose
+	// load is as low. Otherwise a single member with an empty list would make each search visit all partitions.
+	enough seats
 }
 
 // balanceByChains assigns the open partitions, and then moves the movable ones until no chain improves the balance.
 func (a *assignment) balanceByChains(movable []bool) {
 	a.placeOpen()
+
+	// A partition is unowned if all members that may have it are full, but a chain could make room. So an imaginary member
+	// with the highest load has these partitions.
+	unowned := int32(len(a.Members)) //nolint:gosec // Indexes of members are int32.
+	a.seats = append(a.seats, seats{weight: 1, bound: math.MaxInt32})
+	a.replaceOwner(None, unowned)
+	defer a.replaceOwner(unowned, None)
+
 	c := newChains(a, movable)
 
 	isDone := make([]bool, len(a.seats))
 	for m := c.highest(isDone); m != None; m = c.highest(isDone) {
 		reached, via := c.reach(m)
 		if n := c.receiver(m, reached); n != None {
+			c.enough = c.seats[n]
 			c.shift(m, n, via)
 			continue
 		}
@@ -30,6 +46,14 @@ func (a *assignment) balanceByChains(movable []bool) {
 		// The others have no higher load than m, and reach no member that m does not.
 		for _, n := range reached {
 			isDone[n] = true
+		}
+	}
+}
+
+func (a *assignment) replaceOwner(from, to int32) {
+	for p, m := range a.to {
+		if m == from {
+			a.to[p] = to
 		}
 	}
 }
@@ -57,11 +81,12 @@ func (a *assignment) placeOpen() {
 
 func newChains(a *assignment, movable []bool) *chains {
 	c := &chains{assignment: a, own: make([][]int, len(a.seats)), class: make([]int, len(a.to))}
+	c.enough.weight = 1
 
 	// A partition that moves anyway can go elsewhere at no cost, so those come last.
 	for _, stays := range []bool{true, false} {
 		for p, m := range a.to {
-			if movable[p] && m != None && (m == a.from[p]) == stays {
+			if movable[p] && (m == a.from[p]) == stays {
 				c.own[m] = append(c.own[m], p)
 			}
 		}
@@ -99,7 +124,7 @@ func (c *chains) highest(isDone []bool) int32 {
 }
 
 // reach returns m and the members to which a chain leads from it, the nearest first. via has the partition that each of
-// them would get, by member.
+// them would get, by member. The search stops early if it finds a receiver that is good enough.
 func (c *chains) reach(m int32) (reached []int32, via []int) {
 	var unreached []int32
 	for i := range c.seats {
@@ -123,9 +148,13 @@ func (c *chains) reach(m int32) (reached []int32, via []int) {
 			for _, n := range unreached {
 				if slices.Contains(c.excluded[p], n) {
 					rest = append(rest, n)
-				} else {
-					reached = append(reached, n)
-					via[n] = p
+					continue
+				}
+
+				reached = append(reached, n)
+				via[n] = p
+				if c.isEnough(n) && c.improves(m, n) {
+					return reached, via
 				}
 			}
 
@@ -136,13 +165,21 @@ func (c *chains) reach(m int32) (reached []int32, via []int) {
 	return reached, via
 }
 
+func (c *chains) isEnough(n int32) bool {
+	return compareLoads(c.seats[n].bound+1, c.seats[n].weight, c.enough.bound+1, c.enough.weight) <= 0
+}
+
+// improves reports whether n has room, and the balance is better if it has one more partition and m one less.
+func (c *chains) improves(m, n int32) bool {
+	return c.seats[n].bound < c.seats[n].capacity && c.compare(n, 1, m, 0) < 0
+}
+
 // receiver returns the member whose load would be the lowest with one more partition, if that is below m's. Otherwise
 // it returns None.
 func (c *chains) receiver(m int32, reached []int32) int32 {
 	best := None
 	for _, n := range reached {
-		improves := c.seats[n].bound < c.seats[n].capacity && c.compare(n, 1, m, 0) < 0
-		if improves && (best == None || c.compare(n, 1, best, 1) < 0) {
+		if c.improves(m, n) && (best == None || c.compare(n, 1, best, 1) < 0) {
 			best = n
 		}
 	}

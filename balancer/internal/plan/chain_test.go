@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"math"
 	"slices"
 	"testing"
 
@@ -20,10 +21,17 @@ func TestAssign_IsAsEvenAsBarsAllow(t *testing.T) {
 		d := fromRapid(t)
 		in := d.uniform(d(1, 6), d(1, 3))
 		in.Barred = d.exclusions(in, 2*len(in.Partitions))
+		for m := range in.Members {
+			in.Members[m].Capacity = d(1, len(in.Partitions))
+		}
 
 		// The sum of squares is lowest if the counts are as even as possible.
 		cost := func(to []int32) (sum int) {
-			for _, n := range counts(in, to) {
+			for m, n := range counts(in, to) {
+				if n > in.Members[m].Capacity {
+					return math.MaxInt
+				}
+
 				sum += n*n - 100*n
 			}
 

@@ -47,7 +47,8 @@
 // stay on their members within the quotas, and the others go to members below their quota.
 //
 // If members are barred from partitions, quotas may be impossible to fill. Partitions then move one at a time, along
-// chains of members. Rule 5 still holds, but none moves for the sake of rule 6.
+// chains of members. Rule 5 still holds, but none moves for the sake of rule 6, and a few more may move than rule 7
+// allows.
 //
 // By load, partitions move off an overloaded member one at a time: the partition that best balances it with another
 // member. If no single move helps, a partition is exchanged for several less busy ones.
