@@ -246,7 +246,7 @@ func (c *failingCallback) handler() handler {
 		return rejects.OnSkip(func(context.Context, event, error) error { return c.call("OnSkip") })
 	}
 
-	return consumer.WithLedger(10, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
+	return consumer.WithLedger(10, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[event], error) {
 		return failingLedger{c}, c.call("WithLedger")
 	})
 }

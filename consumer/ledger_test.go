@@ -41,7 +41,7 @@ func newDatabase(w *world) *database {
 }
 
 func (db *database) handler() handler {
-	return consumer.WithLedger(5, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
+	return consumer.WithLedger(5, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[event], error) {
 		db.mu.Lock()
 		defer db.mu.Unlock()
 		db.open++
@@ -158,7 +158,7 @@ func (l *ledger) Record() driver.Record {
 	defer l.mu.Unlock()
 	record := driver.Record{ID: l.id, Name: l.name, Generation: l.latest}
 	for _, r := range seqset.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
-		record.Applied = append(record.Applied, seqset.Range(r))
+		record.Applied = append(record.Applied, r)
 	}
 	return record
 }
@@ -231,7 +231,7 @@ func TestLedger_OpenFailureFailsPartition(t *testing.T) {
 		// The first three attempts to open a ledger go wrong, each in another way.
 		db := newDatabase(w)
 		var opened atomic.Int64
-		open := func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
+		open := func(context.Context, *consumer.Partition) (driver.EventLedger[event], error) {
 			switch opened.Add(1) {
 			case 1:
 				return (*ledger)(nil), errBroken

@@ -191,7 +191,7 @@ func TestRetries_SurviveRewind(t *testing.T) {
 		restore := db.backup()
 
 		var calls atomic.Int64
-		h := consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
+		h := consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[event], error) {
 			db.change(func() { db.open++ })
 			return &delaying{&ledger{database: db}, countFailures(&calls, tenure.RetryAfter(time.Hour, errBroken), 6)}, nil
 		})

@@ -36,7 +36,7 @@ func (h hooks) each() handler {
 }
 
 func (h hooks) ledger() handler {
-	return consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[consumer.Event[int64]], error) {
+	return consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (driver.EventLedger[event], error) {
 		return h, h.call("open")
 	})
 }

@@ -68,7 +68,7 @@ type (
 type database interface {
 	events(name string, size int, apply applyEvents) consumer.Handler[int64]
 	steps(name string, step applyStep) job.Handler
-	eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[consumer.Event[int64]]
+	eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[event]
 	partLedger(name string, part job.Part, step applyStep) driver.PartLedger
 }
 
@@ -95,7 +95,7 @@ func (d databaseOf[Tx]) steps(name string, step applyStep) job.Handler {
 	return Steps(d.db, name, d.step(step))
 }
 
-func (d databaseOf[Tx]) eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[consumer.Event[int64]] {
+func (d databaseOf[Tx]) eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[event] {
 	return newEventLedger(d.db, name, p, d.apply(apply))
 }
 

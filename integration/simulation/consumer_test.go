@@ -33,6 +33,7 @@ type consumers struct {
 // eventLog is a partition's events, and what the model knows about them.
 type eventLog struct {
 	broker
+	server
 
 	p          *partition
 	work       *consumers
@@ -40,7 +41,6 @@ type eventLog struct {
 	ahead      []seqset.Range    // its list
 	runs       map[int64]*run    // by token
 
-	server
 	backups         []database
 	restores        int // including switches to another database
 	ledgerOpenedAt  time.Duration
@@ -231,7 +231,8 @@ func (c *consumers) addPartition(p *partition) {
 
 	// A partition that is added to a running group starts at its first event, and so does a snapshot.
 	isAdded := slices.ContainsFunc(c.g.partitions, func(other *partition) bool { return other.lastOwner != nil })
-	p.log.awaitsStart = c.g.spec.Program.Latest && (!isAdded || c.g.w.scenario.has("restore etcd")) && !p.log.hasSnapshots()
+	mayBeNew := !isAdded || c.g.w.scenario.has("restore etcd")
+	p.log.awaitsStart = c.g.spec.Program.Latest && mayBeNew && !p.log.hasSnapshots()
 
 	for range c.g.spec.Input.Backlog {
 		p.log.publish()
@@ -396,6 +397,11 @@ func (c *eventCall) applyLate(commit commitFunc) error {
 		c.world().tracef("%v applies %v %v late", c.by, c.p, e.Value)
 		e.Value.state = stateHandled
 		e.Value.settled = c.outcome()
+
+		// The record has it now. Whether a rewind applies it again depends on whether a checkpoint has summarized that.
+		if e.Value.fate == fatePassed {
+			e.Value.fate = fateUnsure
+		}
 	}
 
 	return err

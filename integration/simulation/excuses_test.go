@@ -12,7 +12,7 @@ type limit struct{ name, file, quote string }
 
 var (
 	limitCrash       = limit{"crash", "docs/design.md", "a crash repeats only those after the last checkpoint"}
-	limitLostLease   = limit{"fault of etcd", "docs/design.md", "claim the partitions again, which rereads the checkpoints"}
+	limitLostLease   = limit{"fault of etcd", "docs/design.md", "the partitions again, which rereads the checkpoints"}
 	limitSuspension  = limit{"suspension", "docs/design.md", "paused in the middle of an event may finish that event later"}
 	limitOtherChange = limit{"other change", "docs/design.md", "no other change to members, partitions or controls"}
 	limitHungCall    = limit{"hung call", "docs/design.md", "or whose earlier handler is still running there"}
@@ -21,7 +21,7 @@ var (
 	limitForce       = limit{"--force", "docs/operations.md", "repeats events after the checkpoint"}
 	limitRevocation  = limit{"revocation", "docs/testing.md", "revokes a lease, handlers run until they notice it"}
 	limitLostLeases  = limit{"lost leases", "docs/wire-format.md", "some restores copy records without their leases"}
-	limitOffsets     = limit{"only offsets", "docs/checkpoint-store.md", "an earlier ownership of the same process can move"}
+	limitOffsets     = limit{"only offsets", "docs/checkpoint-store.md", "earlier ownership of the same process can move"}
 	limitRegrowth    = limit{"stream grew back", "docs/positions.md", "has grown back before the consumer looks"}
 	limitLostEvents  = limit{"lost events", "docs/positions.md", "It first handles the old events that it has read"}
 	limitPassed      = limit{"passed by a reset", "docs/exactly-once.md", "does not deliver what a reset has jumped over"}

@@ -357,6 +357,11 @@ func (g *group) memberChanged(name, value string) {
 		delete(g.stated, name)
 	}
 
+	// The planner waits for the other members' lists.
+	if !slices.Equal(before.Lacks, after.Lacks) {
+		w.unsettle(2 * w.sourceInterval())
+	}
+
 	switch {
 	case before.ProgramVersion != after.ProgramVersion:
 		w.fleetChanged()

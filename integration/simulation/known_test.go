@@ -73,7 +73,9 @@ func knownInConsumer() []*knownFailure {
 		{
 			// Only an event that is named, or directly follows the checkpoint, can be skipped.
 			name: "culprit-cannot-be-skipped", rules: []string{"commandsAreAccepted"},
-			applies: aboutLog(func(l *eventLog) bool { return !l.wasNamed && strings.Contains(l.refusal.Error(), "not blocked at") }),
+			applies: aboutLog(func(l *eventLog) bool {
+				return !l.wasNamed && strings.Contains(l.refusal.Error(), "not blocked at")
+			}),
 		},
 		{
 			// Running events count toward CheckpointCount, but do not make a checkpoint due.
