@@ -157,9 +157,8 @@ func (l *ledger) Record() driver.Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	record := driver.Record{ID: l.id, Name: l.name, Generation: l.latest}
-	for _, r := range seqset.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
-		record.Applied = append(record.Applied, r)
-	}
+	record.Applied = seqset.Add(nil, slices.Sorted(maps.Keys(l.knows))...)
+
 	return record
 }
 

@@ -60,6 +60,12 @@ func TestAssign_RespectsBarsAndIsStable(t *testing.T) {
 
 		in.Owner = Assign(in)
 		require.False(t, breaksBar(in, in.Owner), "%+v", in)
+
+		// If members are full, it can take further plans to honor the exclusions.
+		for range min(len(in.Excluded), 5) {
+			in.Owner = Assign(in)
+		}
+
 		require.Equal(t, in.Owner, Assign(in), "%+v", in)
 	})
 }

@@ -18,20 +18,23 @@ type transition struct {
 	members    map[string]groups.MemberRecord
 	partitions []string
 
+	joinedAt         time.Time // when a member last got its first assignment
 	began, changedAt time.Time
 	staying          []string // the partitions from before it began, in byte order; nil outside a transition
 }
+
+// joinTime is how long new members take, at most, to compare their first lists with each other.
+const joinTime = 10 * time.Second
 
 // follow accounts for a round's state, and returns the partitions that stay with their owners. A transition ends when
 // the lists agree and have not changed for a moment, or after two intervals: one for the change to reach all sources,
 // and one for the members to call them.
 func (t *transition) follow(s *state, sourceInterval time.Duration, now time.Time) (staying []string) {
 	hasChanged := s.digest != t.digest
-	hasNewcomer := false
 	for id, m := range s.members.present {
 		hasChanged = hasChanged || !slices.Equal(m.Lacks, t.members[id].Lacks)
 		if _, wasPlanned := s.assignments[id]; !wasPlanned {
-			hasNewcomer = true
+			t.joinedAt = now
 		}
 	}
 
@@ -40,8 +43,8 @@ func (t *transition) follow(s *state, sourceInterval time.Duration, now time.Tim
 	}
 
 	switch {
-	case hasNewcomer:
-		// It must get its share.
+	case now.Sub(t.joinedAt) < min(sourceInterval, joinTime):
+		// A new member must get its share. And lists that differ from the start are not about to agree.
 		t.staying = nil
 	case t.staying == nil && hasChanged:
 		t.staying = t.partitions
