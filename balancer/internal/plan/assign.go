@@ -9,6 +9,9 @@ func Assign(in Input) []int32 {
 	a.bindPins()
 	movable := a.undecided()
 	a.bindRestricted()
+	if len(a.barred) > 0 {
+		a.placeStranded(movable)
+	}
 
 	if in.Load != nil {
 		a.level(movable)

@@ -24,22 +24,12 @@ type chains struct {
 // balanceByChains assigns the open partitions, and then moves the movable ones until no chain improves the balance.
 func (a *assignment) balanceByChains(movable []bool) {
 	a.placeOpen()
-
-	// A partition is unowned if all members that may have it are full, but a chain could make room. So an imaginary member
-	// with the highest load has these partitions.
-	unowned := int32(len(a.Members)) //nolint:gosec // Indexes of members are int32.
-	a.seats = append(a.seats, seats{weight: 1, bound: math.MaxInt32})
-	a.replaceOwner(None, unowned)
-	defer a.replaceOwner(unowned, None)
-
 	c := newChains(a, movable)
 
 	isDone := make([]bool, len(a.seats))
 	for m := c.highest(isDone); m != None; m = c.highest(isDone) {
-		reached, via := c.reach(m)
-		if n := c.receiver(m, reached); n != None {
-			c.enough = c.seats[n]
-			c.shift(m, n, via)
+		moved, reached := c.relieve(m)
+		if moved {
 			continue
 		}
 
@@ -48,6 +38,22 @@ func (a *assignment) balanceByChains(movable []bool) {
 			isDone[n] = true
 		}
 	}
+}
+
+// placeStranded finds owners for the restricted partitions whose possible members are all full, if a chain makes room.
+func (a *assignment) placeStranded(movable []bool) {
+	// The chains start at an imaginary member with the highest load, which has these partitions.
+	unowned := int32(len(a.Members)) //nolint:gosec // Indexes of members are int32.
+	a.seats = append(a.seats, seats{weight: 1, bound: math.MaxInt32})
+	a.replaceOwner(None, unowned)
+
+	c := newChains(a, movable)
+	for moved := true; moved; {
+		moved, _ = c.relieve(unowned)
+	}
+
+	a.replaceOwner(unowned, None)
+	a.seats = a.seats[:unowned]
 }
 
 func (a *assignment) replaceOwner(from, to int32) {
@@ -86,7 +92,7 @@ func newChains(a *assignment, movable []bool) *chains {
 	// A partition that moves anyway can go elsewhere at no cost, so those come last.
 	for _, stays := range []bool{true, false} {
 		for p, m := range a.to {
-			if movable[p] && (m == a.from[p]) == stays {
+			if movable[p] && m >= 0 && (m == a.from[p]) == stays {
 				c.own[m] = append(c.own[m], p)
 			}
 		}
@@ -121,6 +127,20 @@ func (c *chains) highest(isDone []bool) int32 {
 	}
 
 	return best
+}
+
+// relieve takes one partition from m, if that improves the balance. Otherwise it returns the members that it has tried.
+func (c *chains) relieve(m int32) (moved bool, reached []int32) {
+	reached, via := c.reach(m)
+	n := c.receiver(m, reached)
+	if n == None {
+		return false, reached
+	}
+
+	c.enough = c.seats[n]
+	c.shift(m, n, via)
+
+	return true, nil
 }
 
 // reach returns m and the members to which a chain leads from it, the nearest first. via has the partition that each of
@@ -190,7 +210,9 @@ func (c *chains) receiver(m int32, reached []int32) int32 {
 // shift moves one partition along each link of the chain from m to n.
 func (c *chains) shift(m, n int32, via []int) {
 	c.seats[m].bound--
+	c.seats[m].held--
 	c.seats[n].bound++
+	c.seats[n].held++
 
 	for n != m {
 		p := via[n]
