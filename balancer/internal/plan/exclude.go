@@ -67,8 +67,17 @@ func (a *assignment) bindRestricted() {
 		return a.to[p] != restricted
 	})
 
+	// An unowned partition with bars must not take the seat of one that is running. placeStranded makes room, if it can.
+	rank := func(p int) int {
+		if len(a.barred[p]) > 0 && a.from[p] == None {
+			return 1
+		}
+
+		return 0
+	}
+
 	slices.SortFunc(left, func(p, q int) int {
-		return cmp.Or(cmp.Compare(len(a.excluded[q]), len(a.excluded[p])), cmp.Compare(p, q))
+		return cmp.Or(rank(p)-rank(q), cmp.Compare(len(a.excluded[q]), len(a.excluded[p])), cmp.Compare(p, q))
 	})
 
 	for i, p := range left {
