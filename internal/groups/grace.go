@@ -207,5 +207,11 @@ func (g *Grace) renew(ctx context.Context) bool {
 	}
 
 	_, renewed := <-responses
+
+	// The client forgets the lease only when it closes the channel. A KeepAlive before that would not renew immediately.
+	cancel()
+	for range responses { //nolint:revive // It only waits.
+	}
+
 	return renewed
 }
