@@ -68,7 +68,7 @@ type eventLog struct {
 	// When these have last happened, or 0.
 	succeededAt, skipStoredAt, askedAt, restoredAt, truncatedAt, pausedAt, clearedAt time.Duration
 
-	wasDisordered, mayReportExpiry bool
+	wasDisordered, mayReportExpiry, hasDroppedForget bool
 
 	isAttended  bool // An operator is dealing with a pause.
 	isMisplaced int  // steps that have given it a checkpoint without a sequence number
@@ -699,6 +699,7 @@ func (l *eventLog) checkpointChanged(value string) {
 	}
 
 	if writer == operatorID {
+		l.hasDroppedForget = l.hasDroppedForget || (before.State.Forget != "" && l.checkpoint.State.Forget == "")
 		return
 	}
 

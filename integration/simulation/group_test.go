@@ -479,6 +479,12 @@ func (m *member) hasLeft() bool {
 	return m.joinedAt > 0 && isGone && !m.hasRecord() && m.group.named(m.process.name) == m
 }
 
+// hasJustDiedDraining reports whether the member's lease may outlive its record, which it has deleted itself.
+func (m *member) hasJustDiedDraining() bool {
+	p := m.process
+	return p.isDead() && m.leftAt < p.stoppedAt+tick && p.w.now() < p.stoppedAt+p.w.leaseTTL()
+}
+
 // isReserving reports whether the member is absent or leaving, and has a grace.
 func (m *member) isReserving() bool {
 	name := m.process.name

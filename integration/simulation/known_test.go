@@ -104,6 +104,14 @@ func knownInConsumer() []*knownFailure {
 			}),
 		},
 		{
+			// While a call is slow, the reader waits for more room than a small ReadAhead or BufferBytes has left.
+			name: "slow-call-stops-reading", rules: []string{"healthyKeysAreNotDelayed"},
+			applies: aboutLog(func(l *eventLog) bool {
+				r, in := l.currentRun(), l.p.owner.program
+				return in.ReadAhead+in.BufferBytes > 0 && len(r.calls) > 0 && r.highestRead < l.next-1
+			}),
+		},
+		{
 			// The key of a skip's record has no generation.
 			name: "skip-overwrites-record", rules: []string{"skipRecordsStay"},
 			applies: aboutLog(func(l *eventLog) bool { return l.generation > 0 && l.skipStoredAt == l.world().now() }),
@@ -119,6 +127,11 @@ func knownInLedgers() []*knownFailure {
 			applies: about(func(c *call) bool {
 				return c.by.program.hasLedger() && c.hasStalled() && c.world().now() < c.abortsAt()+time.Minute+tick
 			}),
+		},
+		{
+			// A second reset drops a request to forget events, which the ledger has carried out. That looks like a restore.
+			name: "reset-drops-forget", rules: []string{"resetsAreObeyed", "repeatsHaveExcuse"}, endsRun: true,
+			applies: about(func(c *call) bool { return c.p.log.hasDroppedForget }),
 		},
 		{
 			// After a restore of the ledger, all keys wait until the slowest call has returned.

@@ -276,6 +276,11 @@ func (m *member) hangIfDue() {
 	w.sleep(p.hangsUntil - w.now())
 	m.isHung = false
 	p.disturb(0)
+
+	// It gets the results of its source only now.
+	if w.scenario.has("unlist") {
+		w.listsChanged()
+	}
 }
 
 // alive returns the result of a liveness probe.

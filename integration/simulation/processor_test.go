@@ -206,6 +206,9 @@ func (all *processors) newConsumer(m *member) (*consumer.Consumer, error) {
 	})
 }
 
+// isAlwaysSlow reports whether a partition's record shows only the slow calls of such a member.
+func (p *partition) isAlwaysSlow() bool { return p.feed != nil && p.condition().Count == 0 }
+
 // processor is a consumer with a balancing loop of its own.
 type processor struct {
 	m     *member

@@ -163,7 +163,7 @@ func (m *member) gracesLast() {
 func (m *member) gracesEnd() {
 	if w := m.process.w; m.options.Grace > 0 && m.hasLeft() {
 		hasEnded := m.group.records["grace/"+m.process.name] == ""
-		m.expectf(w.within(m.options.Grace+w.leaseTTL()/3, m, hasEnded), "it left at %v", m.leftAt)
+		m.expectf(w.within(m.options.Grace+w.leaseTTL()/3, m, hasEnded || m.hasJustDiedDraining()), "it goes on")
 	}
 }
 
@@ -382,7 +382,7 @@ func (g *group) membersStayAlive() {
 // A partition that works again stops reporting a failure.
 func (g *group) failuresAreCleared() {
 	for _, p := range g.partitions {
-		isCleared := g.w.eventually(patience, func() bool { return !p.isReported() || p.isStuck() })
+		isCleared := g.w.eventually(patience, func() bool { return !p.isReported() || p.isStuck() || p.isAlwaysSlow() })
 		p.expectf(isCleared, "it still reports %+v", p.condition())
 	}
 }
