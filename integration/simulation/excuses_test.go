@@ -69,7 +69,10 @@ func (m *member) mayBeUnaware() bool {
 
 // awaitsNewcomers reports whether the planner may be waiting for further joins.
 func (g *group) awaitsNewcomers() bool {
-	isNew := func(m *member) bool { return g.w.now() < max(m.joinedAt, g.electedAt)+g.w.options.RebalanceDelay.get() }
+	isNew := func(m *member) bool {
+		return g.w.now() < max(m.joinedAt, m.leftAt, g.electedAt)+g.w.options.RebalanceDelay.get()
+	}
+
 	return g.w.excuses(limitNewcomers, slices.ContainsFunc(g.members, isNew))
 }
 
