@@ -432,7 +432,8 @@ func TestTruncation_PausesBeforeDrainReleasesPartition(t *testing.T) {
 		delayPause := func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,
 			invoke grpc.UnaryInvoker, options ...grpc.CallOption,
 		) error {
-			if strings.Contains(fmt.Sprint(request), "control/pause/0") {
+			// A claim names the key of the pause too, so look for the value.
+			if strings.Contains(fmt.Sprint(request), "survived") {
 				isSent.Store(true)
 				pass(300 * time.Millisecond)
 			}
