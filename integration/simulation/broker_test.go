@@ -398,6 +398,9 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 		r.after = l.next - 1
 		if l.start.by != nil && slices.ContainsFunc(l.events, (*event).isOwed) {
 			l.startAfter(s.m, r.token, r.after)
+
+			// If this reader fails before its first event, the next one chooses again.
+			l.awaitsStart = r.token == l.p.token
 		}
 	}
 

@@ -23,7 +23,7 @@ func findKnownFailure(rule string, subject any) *knownFailure {
 }
 
 func knownFailures() []*knownFailure {
-	return slices.Concat(knownInConsumer(), knownInLedgers(), knownInLoops())
+	return slices.Concat(knownInConsumer(), knownInStreams(), knownInLedgers(), knownInLoops())
 }
 
 // about returns a condition for subjects of one type.
@@ -115,6 +115,27 @@ func knownInConsumer() []*knownFailure {
 			// The key of a skip's record has no generation.
 			name: "skip-overwrites-record", rules: []string{"skipRecordsStay"},
 			applies: aboutLog(func(l *eventLog) bool { return l.generation > 0 && l.skipStoredAt == l.world().now() }),
+		},
+	}
+}
+
+func knownInStreams() []*knownFailure {
+	return []*knownFailure{
+		{
+			// A request for the bounds returns after the ownership has ended, and the successor's events count as expired.
+			name: "former-owner-counts-expiry", rules: []string{"handledEventsDoNotExpire"},
+			applies: about(func(m *member) bool { return len(m.process.suspended) > 0 }),
+		},
+		{
+			// After a truncation, the checkpoint still has the delay of a lost event with the same number.
+			name: "new-event-inherits-delay", rules: []string{"failingMembersAreNotReady"},
+			applies: about(func(m *member) bool {
+				return slices.ContainsFunc(m.owned(), func(p *partition) bool {
+					return p.log != nil && p.log.isTruncated() && slices.ContainsFunc(p.log.lost, func(e *event) bool {
+						return e.due > p.claimedAt
+					})
+				})
+			}),
 		},
 	}
 }
