@@ -269,15 +269,17 @@ func findPut(request any, key string) *pb.PutRequest {
 	return nil
 }
 
+const graceOfA = 20 * time.Second
+
 // requireGraceOfA waits until the lease of member a has ended, and checks that b takes over a grace later.
-func (f *fleet) requireGraceOfA(t *testing.T, grace time.Duration) {
+func (f *fleet) requireGraceOfA(t *testing.T) {
 	t.Helper()
 
 	f.awaitOwned("a", 0)
 	ended := time.Now()
 	f.awaitOwned("b", len(f.ids))
 
-	require.InDelta(t, grace.Seconds(), time.Since(ended).Seconds(), f.ttl.Seconds()/3)
+	require.InDelta(t, graceOfA.Seconds(), time.Since(ended).Seconds(), f.ttl.Seconds()/3)
 }
 
 func TestGrace_BeginsWhenLeaseOfHungMemberExpires(t *testing.T) {
@@ -288,11 +290,11 @@ func TestGrace_BeginsWhenLeaseOfHungMemberExpires(t *testing.T) {
 
 		onEvent := newStuckOnEvent(t, EventClaimed)
 		defer onEvent.unblock()
-		f.start("a", idleHandler, graceOf(20*time.Second), onEvent.install, withoutLog)
+		f.start("a", idleHandler, graceOf(graceOfA), onEvent.install, withoutLog)
 		<-onEvent.calls
 		<-time.After(time.Second)
 
-		f.requireGraceOfA(t, 20*time.Second)
+		f.requireGraceOfA(t)
 	})
 }
 
@@ -303,32 +305,32 @@ func TestGrace_BeginsAfterDrain(t *testing.T) {
 			<-ctx.Done()
 			<-time.After(24 * time.Second)
 			return nil
-		}, graceOf(20*time.Second), func(o *Options) { o.DrainTimeout = time.Minute })
+		}, graceOf(graceOfA), func(o *Options) { o.DrainTimeout = time.Minute })
 		f.start("b", idleHandler)
 		f.awaitBalanced(2)
 		<-time.After(time.Second)
 
 		a.leave()
-		f.requireGraceOfA(t, 20*time.Second)
+		f.requireGraceOfA(t)
 	})
 }
 
 func TestGrace_BeginsWhenLeaseOfDeadMemberExpires(t *testing.T) {
 	simulate(t, 4, func(t *testing.T, f *fleet) {
 		f.ttl = 10 * time.Second
-		_, link := f.startOnOwnLink(idleHandler, graceOf(20*time.Second), withoutLog)
+		_, link := f.startOnOwnLink(idleHandler, graceOf(graceOfA), withoutLog)
 		f.start("b", idleHandler)
 		<-time.After(time.Minute)
 
 		link.Refuse()
-		f.requireGraceOfA(t, 20*time.Second)
+		f.requireGraceOfA(t)
 	})
 }
 
 func TestGrace_IsBackWithNewLease(t *testing.T) {
 	simulate(t, 4, func(t *testing.T, f *fleet) {
 		f.ttl = 10 * time.Second
-		_, link := f.startOnOwnLink(idleHandler, graceOf(20*time.Second), withoutLog)
+		_, link := f.startOnOwnLink(idleHandler, graceOf(graceOfA), withoutLog)
 		f.start("b", idleHandler)
 		f.awaitBalanced(2)
 
@@ -340,6 +342,6 @@ func TestGrace_IsBackWithNewLease(t *testing.T) {
 
 		// The member is cut off again before the first renewal.
 		link.Refuse()
-		f.requireGraceOfA(t, 20*time.Second)
+		f.requireGraceOfA(t)
 	})
 }

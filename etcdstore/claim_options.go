@@ -40,8 +40,8 @@ type ClaimOptions struct {
 	Host string
 
 	// OnPaused, if set, makes each claim also compare that its partition is not paused, as by "tenure partition pause".
-	// Claim omits a paused partition, and calls OnPaused for it before it returns. That holds with Keep and Restart too: the
-	// owner must then release the partition itself. Defaults to nil, which ignores pauses.
+	// Claim omits a paused partition, and calls OnPaused for it before it returns. That holds with Keep and Restart too:
+	// the owner must then release the partition itself. Defaults to nil, which ignores pauses.
 	//
 	// It is not part of the stable API. The tenure command expects only members of package balancer to obey a pause.
 	OnPaused func(partition string)

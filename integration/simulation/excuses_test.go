@@ -13,7 +13,7 @@ type limit struct{ name, file, quote string }
 var (
 	limitCrash       = limit{"crash", "docs/design.md", "a crash repeats only those after the last checkpoint"}
 	limitLostLease   = limit{"fault of etcd", "docs/design.md", "the partitions again, which rereads the checkpoints"}
-	limitSuspension  = limit{"suspension", "docs/design.md", "paused in the middle of an event may finish that event later"}
+	limitSuspension  = limit{"suspension", "docs/design.md", "paused in the middle of an event may finish that event"}
 	limitOtherChange = limit{"other change", "docs/design.md", "no other change to members, partitions or controls"}
 	limitHungCall    = limit{"hung call", "docs/design.md", "or whose earlier handler is still running there"}
 	limitGrace       = limit{"grace", "docs/design.md", "A configured grace adds to these times"}
@@ -35,8 +35,8 @@ var (
 	limitPartCrash   = limit{"attempts of a crash", "docs/go.md", "a crash costs each running part an attempt"}
 	limitNewcomers   = limit{"newcomers", "balancer/options.go", "how long the planner waits after the latest join"}
 	limitRestart     = limit{"restart", "consumer/stream.go", "from its checkpoint with a backoff of up to a minute"}
-	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "all events from the oldest one that was not acknowledged"}
-	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "a version that can process nothing stops its rollout"}
+	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "events from the oldest one that was not acknowledged"}
+	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
 )
 
 // mayForget reports whether a crash, a fault of etcd or an operator came before an outcome had to be stored. That is
@@ -113,8 +113,8 @@ func (p *partition) waitsForOthers() bool {
 		w.excuses(limitLostEvents, r.handledLostAt > w.now()-2*tick)
 }
 
-// mayBlockRollout reports whether one of the member's partitions is stuck, and was not blocked before. An event on which
-// a Loop fails never counts as that.
+// mayBlockRollout reports whether one of the member's partitions is stuck, and was not blocked before. An event on
+// which a Loop fails never counts as that.
 func (m *member) mayBlockRollout() bool {
 	return m.group.w.excuses(limitRollout, slices.ContainsFunc(m.owned(), func(p *partition) bool {
 		l := p.log

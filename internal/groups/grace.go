@@ -210,7 +210,7 @@ func (g *Grace) renew(ctx context.Context) bool {
 
 	// The client forgets the lease only when it closes the channel. A KeepAlive before that would not renew immediately.
 	cancel()
-	for range responses { //nolint:revive // It only waits.
+	for range responses {
 	}
 
 	return renewed
