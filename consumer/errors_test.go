@@ -75,6 +75,13 @@ func documentedOutcomes(t *testing.T) map[string][]string {
 	_, table, _ := strings.Cut(string(guide), "| Error from | Unmarked | `Transient` | `Permanent` | Panic |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 
+	// A ledger's methods are internal, so the guide describes what they do.
+	table = strings.NewReplacer(
+		"`exactlyonce.Events`", "`Apply`",
+		"`exactlyonce`'s takeover", "`WithLedger`, `Resume`, `Forget`",
+		"`exactlyonce`'s check for a restore", "`Verify`",
+	).Replace(table)
+
 	outcomes := make(map[string][]string)
 	for _, row := range strings.Split(table, "\n")[1:] {
 		callbacks, cells, _ := strings.Cut(row[1:], "|")

@@ -165,7 +165,9 @@ func (l *eventLog) bufferShare(in program) int {
 	share /= max(owner.share(), len(owner.owned()))
 	usesMore := func(p *partition) bool {
 		isLarge := func(e *event) bool { return e.size > share && e.state == statePending }
-		return p != l.p && ((!in.Blocks && l.pageSize()*eventBytes(nil) > share) || slices.ContainsFunc(p.log.events, isLarge))
+		hasLargePages := !in.Blocks && l.pageSize()*eventBytes(nil) > share
+
+		return p != l.p && (hasLargePages || slices.ContainsFunc(p.log.events, isLarge))
 	}
 
 	if slices.ContainsFunc(owner.owned(), usesMore) {

@@ -159,7 +159,7 @@ func (c *call) hasStalled() bool {
 	return limit > 0 && c.by.process.w.now()-c.began >= limit+c.slack
 }
 
-// abortsAt returns when the call ends its run, if it ignores the stall limit. A ledger has a minute more, for its waits.
+// abortsAt returns when the call ends its run, if it ignores the stall limit. A ledger has a minute more for its waits.
 func (c *call) abortsAt() time.Duration {
 	at := c.began + c.by.options.StallLimit + stallGrace
 	if c.by.program.hasLedger() {

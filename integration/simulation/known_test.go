@@ -19,7 +19,9 @@ type knownFailure struct {
 
 // findKnownFailure returns nil if a violation is new.
 func findKnownFailure(rule string, subject any) *knownFailure {
-	return find(knownFailures(), func(k *knownFailure) bool { return slices.Contains(k.rules, rule) && k.applies(subject) })
+	return find(knownFailures(), func(k *knownFailure) bool {
+		return slices.Contains(k.rules, rule) && k.applies(subject)
+	})
 }
 
 func knownFailures() []*knownFailure {

@@ -240,8 +240,8 @@ func (w *world) retry(s step) {
 	}
 }
 
-// skipByHand is "tenure event skip", for the event that the partition reports as failing. If it names none, the operator
-// finds the culprit in the program's own log.
+// skipByHand is "tenure event skip", for the event that the partition reports as failing. If it names none, the
+// operator finds the culprit in the program's own log.
 func (l *eventLog) skipByHand(s step) {
 	p, w := l.p, l.world()
 	since := p.group.snapshot()
