@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
@@ -131,8 +132,12 @@ func TestOutput_CloseDoesNotWaitForOpenPipe(t *testing.T) {
 	require.NoError(t, err)
 	o.Close()
 	o.copying.Wait()
-	_, err = opened.stdout.WriteString("x\n")
-	require.Error(t, err)
+
+	// The read can return before the goroutine that has interrupted it has closed the descriptor.
+	require.Eventually(t, func() bool {
+		_, err := opened.stdout.WriteString("x\n")
+		return err != nil
+	}, time.Minute, 10*time.Millisecond)
 	require.NoError(t, errors.Join(opened.stdout.Close(), opened.stderr.Close()))
 }
 
