@@ -143,8 +143,8 @@ func (c *chains) relieve(m int32) (moved bool, reached []int32) {
 	return true, nil
 }
 
-// reach returns m and the members to which a chain leads from it, the nearest first. via has the partition that each of
-// them would get, by member. The search stops early if it finds a receiver that is good enough.
+// reach searches breadth first from m, and returns the visited members, including m. via maps each of them to the
+// partition that it would receive. The search stops early if it finds a receiver that is good enough.
 func (c *chains) reach(m int32) (reached []int32, via []int) {
 	var unreached []int32
 	for i := range c.seats {
