@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/record/ledger"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -310,7 +311,7 @@ func (o *ownership[T]) runLoop(stored driver.Progress) error {
 	stop(errors.New("the handler has returned"))
 	deliveryErr := <-delivered
 
-	hasFinished := wasClosed && (err == nil || errors.Is(err, ErrClosed))
+	hasFinished := wasClosed && retry.IsOnly(err, ErrClosed)
 	if !hasFinished {
 		return errors.Join(cmp.Or(err, errLoopReturned), deliveryErr)
 	}
