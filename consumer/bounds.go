@@ -23,14 +23,17 @@ type Bounds struct {
 	// table's creation time. It may be empty, but then a recreated partition is at best seen as a truncated one. The
 	// consumer adds it to the positions of events, so a reader need not, and must not state another one.
 	//
-	// A stream may begin to state one at any time. But never change its format: that counts as a recreation, and even
-	// exactlyonce applies all events again.
+	// A stream may begin to state one at any time, which restarts the partition at its checkpoint. But never change its
+	// format: that counts as a recreation, and even exactlyonce applies all events again.
 	Generation string
 
-	// Earliest is the position before the first event that the partition still has, or [tenure.Earliest] if it has
-	// dropped none: after a recreation, all numbers from 0 to Earliest count as expired. Latest is the last position that
-	// it has ever used, even for a record that the stream does not deliver: no page may end after it. They have the same
-	// sequence number if the partition is empty. Both need a sequence number, and may have an offset.
+	// Earliest is the position of the last event that the partition has dropped, or [tenure.Earliest] if there is none.
+	// All numbers from the checkpoint up to it count as expired events. So unless the stream is Dense, do not derive it
+	// from the first event that remains: the numbers before that may never have been used.
+	//
+	// Latest is the last position that the partition has ever used, even for a record that the stream does not deliver:
+	// no page may end after it. The two have the same sequence number if the partition is empty. Both need a sequence
+	// number, and may have an offset.
 	Earliest, Latest tenure.Position
 
 	// NeverTruncated states that the service never reuses a sequence number within a generation, as Event Hubs does not.
@@ -109,6 +112,15 @@ func (b Bounds) isRecreatedSince(at tenure.Position) bool {
 	}
 
 	return b.Generation != "" && at.Generation() != b.Generation
+}
+
+// checkEnd returns a [TruncatedError] if the partition ends before a sequence number that it has had.
+func (b Bounds) checkEnd(highest int64) error {
+	if last := b.Latest.SequenceNumber(); highest > last && !b.NeverTruncated {
+		return &TruncatedError{Last: last}
+	}
+
+	return nil
 }
 
 // lag returns the default for Options.Lag, which may be nil.

@@ -16,7 +16,7 @@ type bufferState struct {
 
 	lastEvent tenure.Position // of the latest event, or where reading started; the next Event.Gap counts from here
 
-	// highest is the highest number of any page, including events that were dropped behind an undecodable one.
+	// highest is the highest number of the origin, and of the events that were dropped behind an undecodable one.
 	highest int64
 
 	readErr error // why the filler has stopped; it fails the delivery once the buffered events are handled
@@ -75,22 +75,30 @@ func (d *delivery[T]) isWorthReading(room int) bool {
 	// A [Loop] is always expected to come back for more.
 	enough := 1
 	if d.schedule.IsBusy() || d.ownership.receiver != nil {
-		enough = min(d.countedEvents(), d.options.ReadAhead) / 4
+		inShare := d.share() / max(d.buffer.eventSize, 1)
+		enough = int(min(int64(d.countedEvents()), int64(d.options.ReadAhead), inShare) / 4)
 	}
 
-	// The calls of long queues free no room that counts. All that is left may be the share of one idle call.
-	if d.isSkewed() {
+	switch {
+	case d.isSkewed():
+		// The calls of long queues free no room that counts. All that is left may be the share of one idle call.
 		enough = min(enough, d.options.ReadAhead/d.options.Concurrency)
+	case d.hasIdleCall():
+		// The running calls may take minutes, and the next event may be of another key.
+		enough = 1
 	}
 
 	return room >= max(enough, 1)
 }
 
-// isSkewed reports whether a call is idle, while a key that has not failed has a long queue. The caller holds d.mu.
-func (d *delivery[T]) isSkewed() bool {
+// hasIdleCall reports whether another call could start, but has no event. The caller holds d.mu.
+func (d *delivery[T]) hasIdleCall() bool {
 	ready, _ := d.schedule.Ready()
-	return d.schedule.HasLongQueue() && ready == 0 && len(d.schedule.Running()) < d.options.Concurrency
+	return ready == 0 && len(d.schedule.Running()) < d.options.Concurrency
 }
+
+// isSkewed reports whether a call is idle, while a key that has not failed has a long queue. The caller holds d.mu.
+func (d *delivery[T]) isSkewed() bool { return d.schedule.HasLongQueue() && d.hasIdleCall() }
 
 // roomInShare estimates how many more events fit in the partition's share of BufferBytes, from the size of recent ones.
 // An event must have been received. The caller holds d.mu.

@@ -5,9 +5,11 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // A delivery marks its progress after each successful call. The member stores the marks every CheckpointInterval and
@@ -82,14 +84,24 @@ func (d *delivery[T]) capture(prepare func()) (at driver.Progress, covers int) {
 	at = d.current()
 	covers = d.progress.handled
 
-	if d.ledger == nil || d.schedule == nil {
+	if d.schedule == nil {
 		d.mu.Unlock()
 		return at, covers
 	}
 
+	omitsRetries := d.schedule.OmitsRetries()
 	lastEvent := d.lastEvent(at.Position)
 	stored := d.progress.stored
 	d.mu.Unlock()
+
+	at.State.Ahead = d.fitList(at.State.Ahead)
+	if omitsRetries {
+		d.log.Warn("checkpoint has no room for all failing events, a move would forget some attempts and delays")
+	}
+
+	if d.ledger == nil {
+		return at, covers
+	}
 
 	// The ledger's record is read after the position. In the other order, a call could succeed in between, and the
 	// checkpoint would cover events that its summary lacks. If a restore then lost them, no owner would notice.
@@ -101,6 +113,17 @@ func (d *delivery[T]) capture(prepare func()) (at driver.Progress, covers int) {
 
 	at.State.Ledger = summary
 	return at, covers
+}
+
+// fitList returns as much of a list as a checkpoint can hold. Calls wait long before that, but skips, rewinds and gaps
+// between pages add ranges too.
+func (d *delivery[T]) fitList(list string) string {
+	fitted, wasCut := seqset.Cut(list)
+	if wasCut {
+		d.log.Warn("checkpoint has no room for all handled events, the newest may repeat", zap.Int("bytes", len(list)))
+	}
+
+	return fitted
 }
 
 // current returns the scheduler's progress, without a ledger's summary. The caller holds d.mu.
@@ -132,17 +155,18 @@ func (d *delivery[T]) current() driver.Progress {
 func (d *delivery[T]) isSaveDue() bool {
 	uncovered := d.progress.uncovered()
 	limit := d.options.CheckpointCount
+	ready, inCalls := d.schedule.Ready()
 
 	switch {
 	case uncovered == 0:
 		return false
 	case d.options.Concurrency > 1:
-		// The checkpoint starts early, so that the calls can use the last quarter of the limit while it is written.
-		return uncovered >= limit-limit/4
+		// The checkpoint starts early, so that the calls can use the last quarter of the limit while it is written. If
+		// slow calls have more than that, the other keys reach the limit sooner, and only a checkpoint lets them continue.
+		return uncovered >= limit-max(limit/4, inCalls)
 	}
 
 	// With a limit of 1,000 and batches of 300, the fourth batch would be cut to 100. So we save after the third.
-	ready, _ := d.schedule.Ready()
 	nextCall := max(1, min(d.maxCall, ready))
 
 	return uncovered+nextCall > limit
@@ -183,8 +207,8 @@ func (d *delivery[T]) startTask(f func() error, state taskState) {
 	d.spawn(f, func() { d.calls.task = taskNone })
 }
 
-// saveIfDue is save, unless the member has stored a mark that covers enough events. Otherwise a partition with 100
-// events a second would write after each 1,000, although it is never more than 500 ahead of its checkpoint.
+// saveIfDue is save, unless the member has stored a mark that covers enough events. Otherwise a partition with 1,000
+// events a second would write after each 10,000, although it is never more than 5,000 ahead of its checkpoint.
 func (d *delivery[T]) saveIfDue() error {
 	acknowledged := d.run.Stored()
 

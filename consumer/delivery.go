@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer/internal/schedule"
 	"github.com/tenure-go/tenure/internal/driver"
@@ -46,11 +47,11 @@ type delivery[T any] struct {
 	origin       origin
 	start        driver.Progress // the origin's, unless a ledger has changed it
 	handle       func(ctx context.Context, events []Event[T]) error
-	ledger       driver.EventLedger[Event[T]]  // nil for other handlers
-	callLimit    time.Duration                 // the deadline of a call, or 0
-	maxCall      int                           // maximum events per call
-	skipped      map[int64]groups.SkippedEvent // skipped events that may be delivered again, by sequence number
-	progressFunc func() driver.Progress        // d.safeProgress, so that a mark does not allocate a method value
+	ledger       driver.EventLedger[Event[T]]    // nil for other handlers
+	callLimit    time.Duration                   // the deadline of a call, or 0
+	maxCall      int                             // maximum events per call
+	skipped      map[int64][]groups.SkippedEvent // skipped events that may be delivered again, by sequence number
+	progressFunc func() driver.Progress          // d.safeProgress, so that a mark does not allocate a method value
 
 	// These are safe for concurrent use.
 	changed    chan struct{} // wakes the loop
@@ -130,7 +131,7 @@ func (o *ownership[T]) newDelivery(stored driver.Progress, from origin) *deliver
 		roomFreed: make(chan struct{}, 1),
 		skipping:  make(chan struct{}, 1),
 
-		buffer:   bufferState{lastEvent: from.progress.Position, highest: -1},
+		buffer:   bufferState{lastEvent: from.progress.Position, highest: highestNumber(from.progress)},
 		progress: progressState{stored: stored},
 	}
 
@@ -144,9 +145,9 @@ func (d *delivery[T]) deliver(handle func(ctx context.Context, events []Event[T]
 	d.failures.skipsInARow = max(d.start.State.Skips, 0)
 	d.readiness = readinessState{isBlocked: d.start.State.Blocked, quietAt: time.Now().Add(settleTime)}
 
-	// If we resolved "latest" and crashed before the first checkpoint, the next owner would resolve it to a later event,
-	// and those in between would be lost. And a reset that stayed in the checkpoint of an idle partition would be carried
-	// out again, in whatever state the stream is by then. So the start is stored before any call.
+	// A reset that stayed in the checkpoint of an idle partition would be carried out again, in whatever state the stream
+	// is by then. And without a checkpoint, an operator could not skip an event that kills the process. So the start is
+	// stored before any call.
 	d.progress.mustSave = d.start != d.progress.stored
 
 	// The scheduler continues from the checkpoint: it omits the events that earlier owners have handled, and keeps
@@ -185,6 +186,12 @@ func handledAhead(checkpoint driver.Progress) []seqset.Range {
 	// The list is well-formed, or the store would not have decoded the checkpoint.
 	handled, _, _ := seqset.Decode(checkpoint.State.Ahead, new(checkpoint.SequenceNumber()))
 	return handled
+}
+
+// listAfter returns the list of a checkpoint at a position, with those of the handled events that come later.
+func listAfter(at tenure.Position, handled []seqset.Range) string {
+	number := at.SequenceNumber()
+	return seqset.Encode(number, 0, seqset.Subtract(handled, seqset.UpTo(handled, number)))
 }
 
 // loop calls step whenever something changes or becomes due, until the delivery is closed.

@@ -36,13 +36,18 @@ type verificationState struct {
 
 // intoLedgers delivers the partition's events to a ledger. Whenever that reports a change, it stores the progress, and
 // starts a new delivery with a new ledger, which rewinds if events were lost (rewind.go).
-func (o *ownership[T]) intoLedgers(stored driver.Progress, from origin) error {
+func (o *ownership[T]) intoLedgers(stored driver.Progress) error {
 	backoff := retry.NewBackoff(100*time.Millisecond, 10*time.Second)
 	var changes int
 
 	for {
-		d := o.newDelivery(stored, from)
-		err := d.intoLedger()
+		// The origin is chosen each time, because a stream in the same database has gone back with the ledger.
+		d, err := o.prepare(stored, stored)
+		if d == nil {
+			return err
+		}
+
+		err = d.intoLedger()
 		if !errors.Is(err, driver.ErrLedgerChanged) || o.stopping.Err() != nil {
 			return err
 		}
@@ -66,7 +71,6 @@ func (o *ownership[T]) intoLedgers(stored driver.Progress, from origin) error {
 		}
 
 		stored = d.progress.stored
-		from.progress = d.safeProgress()
 		if backoff.Wait(o.stopping) != nil {
 			return nil //nolint:nilerr // The partition drains.
 		}

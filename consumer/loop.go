@@ -97,9 +97,8 @@ type Receiver[T any] struct {
 	stopping context.Context // canceled by a drain, and when the handler or the delivery has returned
 
 	// The delivery begins with the first Receive, so that the handler can choose its start before.
-	choice    sync.Mutex      // guards the next two fields until wanted is closed
+	choice    sync.Mutex      // guards start until wanted is closed
 	start     driver.Progress // the checkpoint, or what StartAfter has replaced it with
-	hasChosen bool            // StartAfter has replaced it
 	wanted    chan struct{}
 	delivery  atomic.Pointer[delivery[T]] // nil until it can hand out events
 	available chan struct{}               // wakes Receive
@@ -179,7 +178,6 @@ func (r *Receiver[T]) StartAfter(at tenure.Position) error {
 	stored := r.start.State
 	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Skips: stored.Skips, Blocked: stored.Blocked}
 	r.start = driver.Progress{Position: at, State: state}
-	r.hasChosen = true
 	return nil
 }
 

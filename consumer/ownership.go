@@ -68,29 +68,55 @@ func own[T any](ctx context.Context, c *Consumer, stream Stream[T], handler Hand
 		pausing:  make(chan struct{}, 1),
 	}
 
-	if handler.loop != nil {
-		return o.awaitPause(ctx, o.runLoop(stored))
+	switch {
+	case handler.loop != nil:
+		err = o.runLoop(stored)
+	case handler.openLedger != nil:
+		err = o.intoLedgers(stored)
+	default:
+		err = o.deliver(stored, stored)
 	}
 
-	return o.awaitPause(ctx, o.deliver(stored, stored))
+	return o.awaitPause(ctx, err)
 }
 
-// deliver chooses the origin, opens the ledger, if any, and delivers the events after start. That is the stored
-// checkpoint, unless the handler has chosen another.
+// deliver delivers the events after start to a handler without a ledger. start is the stored checkpoint, unless the
+// handler has chosen another.
 func (o *ownership[T]) deliver(stored, start driver.Progress) error {
+	d, err := o.prepare(stored, start)
+	if d == nil {
+		return err
+	}
+
+	return d.deliver(o.handler.handle)
+}
+
+// prepare chooses the origin, and returns a delivery that starts there. It returns neither that nor an error if the
+// partition drains.
+func (o *ownership[T]) prepare(stored, start driver.Progress) (*delivery[T], error) {
 	from, err := o.chooseOrigin(start)
 
 	switch {
-	case o.stopping.Err() != nil:
-		return nil //nolint:nilerr // The partition drains.
 	case err != nil:
 		o.pauseIfNeeded(err)
-		return err
-	case o.handler.openLedger != nil:
-		return o.intoLedgers(stored, from)
+	case start != stored:
+		from.progress.State.Ahead, err = o.listSkipsAfter(from.progress.Position, stored)
+	case from.isLatest:
+		// If the run ended before its first checkpoint, for example because its ledger is down, the next one would resolve
+		// "latest" to a later event, and those in between would be lost.
+		stored = from.progress
+		err = o.run.Store(func() driver.Progress { return from.progress })
 	}
 
-	return o.newDelivery(stored, from).deliver(o.handler.handle)
+	if o.stopping.Err() != nil {
+		return nil, nil //nolint:nilerr,nilnil // The partition drains.
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	return o.newDelivery(stored, from), nil
 }
 
 // report passes a report to the member, unless it has that already.

@@ -124,11 +124,12 @@ func (f *filler[T]) correctStart(at tenure.Position, goesBack bool) error {
 
 // reportExpired reports that the given number of events after f.after have expired, unless they were handled.
 func (f *filler[T]) reportExpired(events int64) {
-	if events <= 0 {
+	// If the process was suspended, its successor may have handled them since.
+	d := f.delivery
+	if events <= 0 || d.owned.Err() != nil {
 		return
 	}
 
-	d := f.delivery
 	last := max(f.after.SequenceNumber(), -1)
 	missing := []seqset.Range{{From: last + 1, To: last + events}}
 
@@ -175,9 +176,9 @@ func (f *filler[T]) add(events []Event[T], end tenure.Position) error {
 	f.after = end
 	d.progress.hasNewPage = true
 
-	// The reader may have resolved "latest" without reporting it. A [Loop] restarts after each failure, and would lose
-	// the events that it holds.
-	if d.ownership.receiver != nil && d.progress.stored.IsZero() && len(events) > 0 {
+	// The reader may have resolved "latest" without reporting it. If the run ended before its first checkpoint, these
+	// events would be lost.
+	if d.progress.stored.IsZero() && len(events) > 0 {
 		d.progress.mustSave = true
 	}
 

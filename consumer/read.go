@@ -125,6 +125,9 @@ func (d *delivery[T]) readFailed(err error) {
 	case errors.Is(err, ErrTakenOver), isPaused:
 		// These do drop the buffered events: another reader is processing them, or an operator has to decide.
 		d.enter(phaseFinishing, err)
+	case errors.Is(err, errGainedGeneration):
+		// The next run reads the same events. If we waited for one that keeps failing, the generation would not be stored.
+		d.enter(phaseFinishing, err)
 	case d.buffer.readErr == nil:
 		d.buffer.readErr = err
 		events, _ = d.schedule.Usage()
@@ -159,10 +162,10 @@ func (f *filler[T]) fill(ctx context.Context) error {
 			continue
 		case errors.Is(err, errBlocked):
 			// The last numbers of a partition may be no events, so the reader may be right to wait.
-			f.callLimit *= 2
+			f.callLimit = min(2*f.callLimit, maxBlockedAfter)
 		}
 
-		f.delivery.streamFailed(err)
+		f.delivery.streamFailed()
 		if err := f.retries.await(ctx, err); err != nil {
 			return err
 		}
@@ -175,14 +178,14 @@ func (f *filler[T]) readFromOne(ctx context.Context) error {
 		return err
 	}
 
-	defer f.retries.beginAttempt()()
+	defer f.retries.beginAttempt(f.source.Bounds != nil)()
 
 	limit, err := f.awaitRoom(ctx)
 	if err != nil {
 		return err
 	}
 
-	if err := f.locate(ctx); err != nil {
+	if err := f.retries.whileThrottled(ctx, func() error { return f.locate(ctx) }); err != nil {
 		return err
 	}
 
@@ -202,10 +205,13 @@ func (f *filler[T]) readFromOne(ctx context.Context) error {
 
 // readPages opens a reader, and reads from it until that fails. limit is for the first read.
 func (f *filler[T]) readPages(ctx context.Context, cancel context.CancelCauseFunc, limit int) error {
-	defer f.call.Store(nil)
+	var reader Reader[T]
+	err := f.retries.whileThrottled(ctx, func() (err error) {
+		defer f.beginCall(cancel)()
 
-	f.call.Store(&streamCall{limit: f.callLimit, cancel: cancel})
-	reader, err := f.stream.Open(ctx, f.partition, f.after)
+		reader, err = f.stream.Open(ctx, f.partition, f.after)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("open a reader: %w", err)
 	}
@@ -217,13 +223,18 @@ func (f *filler[T]) readPages(ctx context.Context, cancel context.CancelCauseFun
 	}()
 
 	for isFirst := true; ; isFirst = false {
-		page, err := f.read(ctx, reader, limit)
-		f.call.Store(nil)
+		var page Page[T]
+		err := f.retries.whileThrottled(ctx, func() (err error) {
+			defer f.beginCall(cancel)()
+
+			page, err = f.read(ctx, reader, limit)
+			return err
+		})
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
 
-		if err := f.checkPage(ctx, &page); err != nil {
+		if err := f.retries.whileThrottled(ctx, func() error { return f.checkPage(ctx, &page) }); err != nil {
 			return err
 		}
 
@@ -243,9 +254,13 @@ func (f *filler[T]) readPages(ctx context.Context, cancel context.CancelCauseFun
 		if limit, err = f.nextLimit(ctx, page.Requested); err != nil {
 			return err
 		}
-
-		f.call.Store(&streamCall{limit: f.callLimit, cancel: cancel})
 	}
+}
+
+// beginCall lets [filler.watchBounds] cancel a call of the stream, until end is called.
+func (f *filler[T]) beginCall(cancel context.CancelCauseFunc) (end func()) {
+	f.call.Store(&streamCall{limit: f.callLimit, cancel: cancel})
+	return func() { f.call.Store(nil) }
 }
 
 // read reads a page.
@@ -278,14 +293,23 @@ func (f *filler[T]) nextLimit(ctx context.Context, requested int) (int, error) {
 	return max(d.room(), 1), nil
 }
 
+// maxRoomWait is how long a call may be idle because the buffer has room only for a small read.
+const maxRoomWait = time.Second
+
 // awaitRoom waits until the buffer has enough room to justify a read, and returns how many events to request.
 func (f *filler[T]) awaitRoom(ctx context.Context) (int, error) {
 	d := f.delivery
 
-	for {
+	// Waiting for more room saves requests, but a slow key may not free any for minutes.
+	var overdue <-chan time.Time
+	if d.options.Concurrency > 1 {
+		overdue = time.Tick(maxRoomWait)
+	}
+
+	for isOverdue := false; ; {
 		d.mu.Lock()
 		room := d.room()
-		isWorthReading := d.isWorthReading(room)
+		isWorthReading := d.isWorthReading(room) || (isOverdue && room > 0 && d.hasIdleCall())
 		isRereading := d.undecodable != nil
 		d.mu.Unlock()
 
@@ -305,6 +329,8 @@ func (f *filler[T]) awaitRoom(ctx context.Context) (int, error) {
 
 		select {
 		case <-d.roomFreed:
+		case <-overdue:
+			isOverdue = true
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		}

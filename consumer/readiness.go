@@ -2,8 +2,6 @@ package consumer
 
 import (
 	"time"
-
-	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // A successful call makes the member ready. This file decides whether a partition is an excuse for having had none, see
@@ -68,12 +66,7 @@ func (d *delivery[T]) readinessChanged() {
 }
 
 // streamFailed withdraws the excuses for a while. A version that cannot connect is broken, even if nothing is waiting.
-func (d *delivery[T]) streamFailed(err error) {
-	// A stream that requests a delay is being throttled, which is no failure.
-	if _, delay := retry.ClassOf(err); delay > 0 {
-		return
-	}
-
+func (d *delivery[T]) streamFailed() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 

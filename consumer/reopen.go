@@ -68,6 +68,23 @@ func (r *readRetries) await(ctx context.Context, err error) error {
 	return retry.Sleep(ctx, delay)
 }
 
+// whileThrottled makes a request, and repeats it for as long as the stream asks for a delay.
+//
+// A page takes up to four requests: the bounds, Open, Read, and the bounds again. If a delay started them over, an API
+// that allows two requests a second would never deliver an event.
+func (r *readRetries) whileThrottled(ctx context.Context, request func() error) error {
+	for {
+		err := request()
+		if _, delay := retry.ClassOf(err); delay == 0 {
+			return err
+		}
+
+		if err := r.await(ctx, err); err != nil {
+			return err
+		}
+	}
+}
+
 func (r *readRetries) isReported() bool { return r.failures >= reportedReadFailures }
 
 // succeeded ends a series of failures.
@@ -81,10 +98,11 @@ func (r *readRetries) succeeded() {
 }
 
 // beginAttempt withdraws the report unless end is called within a minute. After an outage, the reader of an idle
-// partition may not return for hours, and the partition would be shown as failing all that time.
-func (r *readRetries) beginAttempt() (end func()) {
+// partition may not return for hours, and the partition would be shown as failing all that time. If the stream has
+// bounds, [filler.watchBounds] does that instead, because it can tell an idle reader from a blocked one.
+func (r *readRetries) beginAttempt(hasBounds bool) (end func()) {
 	r.began = time.Now()
-	if !r.isReported() {
+	if !r.isReported() || hasBounds {
 		return func() {}
 	}
 

@@ -176,7 +176,7 @@ func (d *delivery[T]) toRepeat(summaries []ledger.Summary, applied []seqset.Rang
 	}
 
 	// A summary only counts some of its holes. The skip records tell which absent events were never applied.
-	skipped, err := d.listSkipped()
+	skipped, err := d.ownership.listSkipped(d.start.Generation())
 	if err != nil {
 		return nil, err
 	}
@@ -192,22 +192,6 @@ func (d *delivery[T]) toRepeat(summaries []ledger.Summary, applied []seqset.Rang
 	upToLastApplied := []seqset.Range{{From: -1, To: seqset.Last(applied)}}
 
 	return seqset.Union(lost, seqset.Subtract(skipped, upToLastApplied)), nil
-}
-
-// listSkipped returns the skipped events of the run's generation.
-func (d *delivery[T]) listSkipped() (skipped []seqset.Range, _ error) {
-	all, err := d.run.Records.ListSkippedOf(d.stopping, d.partition.Group, d.partition.ID)
-	if err != nil {
-		return nil, fmt.Errorf("list the skipped events: %w", err)
-	}
-
-	for _, event := range all {
-		if d.isOfRun(event) {
-			skipped = seqset.Add(skipped, event.SequenceNumber)
-		}
-	}
-
-	return skipped, nil
 }
 
 // rewind returns the start progress with the given events counting as unhandled, and logs that. lastApplied is the last
@@ -236,7 +220,7 @@ func (d *delivery[T]) rewind(repeated []seqset.Range, lastApplied int64) driver.
 	}
 
 	// Events that do not fit in the list are delivered again, and the ledger deduplicates them.
-	from.State.Ahead = seqset.Encode(rest[0].To, 0, rest[1:])
+	from.State.Ahead = d.fitList(seqset.Encode(rest[0].To, 0, rest[1:]))
 
 	fields := []zap.Field{
 		zap.Int64("checkpoint", d.start.SequenceNumber()), zap.Int64("rewound_to", from.SequenceNumber()),

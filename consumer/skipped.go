@@ -5,8 +5,11 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer/internal/schedule"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // A reset or a rewind can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator
@@ -32,20 +35,57 @@ func (d *delivery[T]) loadSkipped() {
 		return
 	}
 
-	d.skipped = make(map[int64]groups.SkippedEvent)
+	// An event has two records if it was skipped both before and after its stream began to state a generation.
+	d.skipped = make(map[int64][]groups.SkippedEvent)
 	for _, event := range records {
-		if d.isOfRun(event) && event.SequenceNumber > d.start.SequenceNumber() {
+		if isOfGeneration(event, d.start.Generation()) && event.SequenceNumber > d.start.SequenceNumber() {
 			// This event may be delivered again. Its record is kept without the error, which may be 1 KiB.
 			event.Error = ""
-			d.skipped[event.SequenceNumber] = event
+			d.skipped[event.SequenceNumber] = append(d.skipped[event.SequenceNumber], event)
 		}
 	}
 }
 
-// isOfRun reports whether a skipped event has the run's generation. A recreated stream uses the same numbers for other
+// isOfGeneration reports whether a skipped event has a generation. A recreated stream uses the same numbers for other
 // events. A missing generation matches any, as in a checkpoint: the stream may not have stated one at the time.
-func (d *delivery[T]) isOfRun(event groups.SkippedEvent) bool {
-	return !areOtherGenerations(event.Stream, d.start.Generation())
+func isOfGeneration(event groups.SkippedEvent, generation string) bool {
+	return !areOtherGenerations(event.Stream, generation)
+}
+
+// listSkipped returns the skipped events of a generation.
+func (o *ownership[T]) listSkipped(generation string) (skipped []seqset.Range, _ error) {
+	all, err := o.run.Records.ListSkippedOf(o.stopping, o.partition.Group, o.partition.ID)
+	if err != nil {
+		return nil, fmt.Errorf("list the skipped events: %w", err)
+	}
+
+	for _, event := range all {
+		if isOfGeneration(event, generation) && !seqset.Has(skipped, event.SequenceNumber) {
+			skipped = seqset.Add(skipped, event.SequenceNumber)
+		}
+	}
+
+	return skipped, nil
+}
+
+// listSkipsAfter returns the list for the position of a snapshot, with the skipped events that the stored checkpoint
+// covers. If each run from that snapshot got them again, an operator's skip would have no effect, and the handler's own
+// skips would add up to MaxConsecutiveSkips.
+func (o *ownership[T]) listSkipsAfter(snapshot tenure.Position, stored driver.Progress) (string, error) {
+	isBehind := snapshot.SequenceNumber() < highestNumber(stored)
+	if !isBehind || areOtherGenerations(snapshot.Generation(), stored.Generation()) {
+		return "", nil
+	}
+
+	skipped, err := o.listSkipped(snapshot.Generation())
+	if err != nil {
+		return "", err
+	}
+
+	covered := append([]seqset.Range{{From: -1, To: stored.SequenceNumber()}}, handledAhead(stored)...)
+	uncovered := seqset.Subtract(skipped, covered)
+
+	return listAfter(snapshot, seqset.Subtract(skipped, uncovered)), nil
 }
 
 // skippedAmong returns the records of those events that were skipped before.
@@ -55,9 +95,7 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 	}
 
 	for i := range events {
-		if record, exists := d.skipped[events[i].Position.SequenceNumber()]; exists {
-			records = append(records, record)
-		}
+		records = append(records, d.skipped[events[i].Position.SequenceNumber()]...)
 	}
 
 	return records

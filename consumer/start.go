@@ -10,6 +10,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 // This file decides where a run starts. That also fixes its generation, before a ledger is opened: the generation of
@@ -25,6 +27,7 @@ type origin struct {
 	bounds      Bounds // from which it was chosen; zero if the stream has none
 	isRecreated bool   // the checkpoint was of an earlier generation
 	isReset     bool   // an operator has chosen it
+	isLatest    bool   // there was no checkpoint, and the stream starts at its latest event
 }
 
 // chooseOrigin returns where a run starts, given its checkpoint. It waits for the broker until the partition drains.
@@ -54,7 +57,9 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 	at := stored.Position
 	switch {
 	case stored.IsZero():
-		at = o.startWithoutCheckpoint(bounds)
+		start := source.startOf(o.partition.ID)
+		from.isLatest = start == StartAtLatest
+		at = o.startWithoutCheckpoint(start, bounds)
 	case from.isReset:
 		at, err = o.startAfterReset(stored.Position, bounds)
 	case from.isRecreated:
@@ -63,6 +68,11 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 
 	from.progress.Position = at.WithGeneration(cmp.Or(bounds.Generation, stored.Generation()))
 
+	// A list counts from its position, which may have moved. An operator can skip an event right after a reset.
+	if at.SequenceNumber() != stored.SequenceNumber() {
+		from.progress.State.Ahead = listAfter(at, handledAhead(stored))
+	}
+
 	// These describe events of the old generation, whose numbers now belong to others.
 	if from.isRecreated {
 		from.progress.State.Ahead = ""
@@ -70,7 +80,20 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 		from.progress.State.Blocked = false
 	}
 
-	return from, err
+	// This cannot be left to the reader. A ledger's takeover comes first and takes seconds, in which the stream may grow
+	// back, and a rewind may move the checkpoint within the bounds.
+	return from, cmp.Or(err, bounds.checkEnd(highestNumber(from.progress)))
+}
+
+// highestNumber returns the highest sequence number that a checkpoint knows of. A failing event counts too: if it is
+// lost, the next one with its number must inherit neither its attempts nor its delay.
+func highestNumber(checkpoint driver.Progress) int64 {
+	highest := max(checkpoint.SequenceNumber(), seqset.Last(handledAhead(checkpoint)))
+	if failed, _ := record.DecodeRetries(checkpoint.State.Retries); len(failed) > 0 {
+		return max(highest, failed[len(failed)-1].SequenceNumber)
+	}
+
+	return highest
 }
 
 // awaitBounds asks for the bounds until it gets them, or an error that ends the run.
@@ -107,9 +130,9 @@ func (o *ownership[T]) awaitBounds() (Bounds, error) {
 }
 
 // startWithoutCheckpoint resolves the stream's [Start].
-func (o *ownership[T]) startWithoutCheckpoint(bounds Bounds) tenure.Position {
+func (o *ownership[T]) startWithoutCheckpoint(start Start, bounds Bounds) tenure.Position {
 	at := bounds.Earliest
-	switch o.consumer.source.startOf(o.partition.ID) {
+	switch start {
 	case StartAtEarliest:
 	case StartAtLatest:
 		at = bounds.Latest

@@ -159,11 +159,13 @@ type Reader[T any] interface {
 	//
 	// After an error, the consumer closes the reader and opens a new one after the last page, with a backoff from 100 ms
 	// to 10 s, for as long as it owns the partition. From the fifth error in a row, the partition is shown as failing. A
-	// reader that has lasted for a minute ends such a series, so use shorter timeouts. An error from [tenure.RetryAfter]
-	// only delays the next reader.
+	// reader that has lasted for a minute ends such a series, so use shorter timeouts.
+	//
+	// An error from [tenure.RetryAfter] is no failure. After the delay, the consumer repeats only the call that has got
+	// it, with the same reader. If that cannot continue, its next Read must return another error.
 	//
 	// A call is also canceled, and fails, if it stays blocked for a minute during which [Source].Bounds fails or shows
-	// events after the reader's sequence number. That limit doubles until a read succeeds.
+	// events after the reader's sequence number. That limit doubles, up to 4 minutes, until a read succeeds.
 	//
 	// After a panic or a [tenure.Permanent] error, the events already read are processed, and the partition restarts from
 	// its checkpoint with a backoff of up to a minute. See also [ErrTakenOver] and [TruncatedError].

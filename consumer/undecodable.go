@@ -148,10 +148,9 @@ func (d *delivery[T]) undecodableFailed() error {
 		d.undecodable = nil
 	}
 
-	// A snapshot has only the events that its handler has received, so each run that starts there reads the skipped ones
-	// again. If they counted again, restarts would reach MaxConsecutiveSkips, and an operator's skip would have no effect.
-	_, wasSkipped := d.skipped[u.number()]
-	if r := d.ownership.receiver; wasSkipped && r != nil && r.hasChosen {
+	// A [Loop] skips such an event while earlier ones are not acknowledged yet, so a restart reads it again. If it counted
+	// again, restarts would reach MaxConsecutiveSkips.
+	if _, wasSkipped := d.skipped[u.number()]; wasSkipped && d.ownership.receiver != nil {
 		cover()
 		d.progress.hasNewPage = true
 		d.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -18,6 +19,9 @@ import (
 
 // errRecreated ends a run. The next one starts in the new generation, with nothing buffered from the old one.
 var errRecreated = errors.New("the partition was deleted and recreated, and restarts at its first event")
+
+// errGainedGeneration ends a run that has no generation, and so would notice no recreation. The next one adopts it.
+var errGainedGeneration = errors.New("the stream has begun to state a generation, and restarts at its checkpoint")
 
 // checkBounds returns the partition's bounds, and the position that it has compared with them. It returns an error if
 // the partition was recreated or truncated since then. Any goroutine may call it.
@@ -50,11 +54,13 @@ func (f *filler[T]) checkBounds(ctx context.Context) (bounds Bounds, after tenur
 		return Bounds{}, after, err
 	}
 
-	switch {
+	switch truncated := bounds.checkEnd(highest); {
 	case areOtherGenerations(f.generation, bounds.Generation):
 		return bounds, after, tenure.Permanent(errRecreated)
-	case !bounds.NeverTruncated && highest > bounds.Latest.SequenceNumber():
-		return bounds, after, &TruncatedError{Last: bounds.Latest.SequenceNumber()}
+	case truncated != nil:
+		return bounds, after, truncated
+	case f.generation == "" && bounds.Generation != "":
+		return bounds, after, tenure.Permanent(errGainedGeneration)
 	}
 
 	// The events up to Earliest have expired, so they are nothing to do either.
@@ -128,6 +134,9 @@ const (
 
 	// blockedAfter is how long Open or Read may take at first, while the partition has later events.
 	blockedAfter = time.Minute
+
+	// maxBlockedAfter is how far that limit doubles, and so about how late a partition can resume after an outage.
+	maxBlockedAfter = 4 * time.Minute
 )
 
 var errBlocked = errors.New("the reader is blocked")
@@ -152,7 +161,8 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 			interval = settleTime
 		}
 
-		if err := retry.Sleep(ctx, max(interval, requested)); err != nil {
+		// If a rate limit has delayed the reader too, that gets the first request afterwards.
+		if err := retry.Sleep(ctx, requested+interval); err != nil {
 			return err
 		}
 
@@ -184,6 +194,12 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 		switch {
 		case endsRun(f.partition, err):
 			return err
+		case requested > 0:
+			// A rate limit says nothing about the reader.
+		case isWaiting && err == nil && !isBehind:
+			// The reader has nothing to do, so its earlier failures no longer matter.
+			f.delivery.reportReading(driver.FailureReport{})
+			behind = nil
 		case call == nil || (err == nil && !isBehind):
 			behind = nil
 		case call != behind:

@@ -12,6 +12,37 @@ const fullList = 64 << 10
 // longList is the size in bytes beyond which only failing keys may make the list grow, see [Scheduler.Held].
 const longList = 8 << 10
 
+// The list is measured only now and then. In between, each event of a call is assumed to add a range, see [rangeBytes].
+const (
+	// measureAfter is the growth from ended calls after which it is measured again, even without a checkpoint.
+	measureAfter = 4 << 10
+
+	// listBudget limits the size that the list can reach once the running calls have ended. Sixteen batches of 500 events
+	// with timestamps as their numbers could otherwise take it from below fullList to beyond [seqset.MaxBytes].
+	listBudget = 96 << 10
+)
+
+// rangeBytes estimates the size of a range with only this event: two commas, and two numbers like the distance from the
+// previous event.
+func rangeBytes[E any](e *event[E]) int {
+	size := 4
+	for distance := e.number - e.before.SequenceNumber(); distance >= 10; distance /= 10 {
+		size += 2
+	}
+
+	return size
+}
+
+// countGrowth accounts for a call that has ended.
+func (s *Scheduler[E]) countGrowth(c *Call[E]) {
+	s.runningGrowth -= c.growth
+	s.endedGrowth += c.growth
+
+	if s.endedGrowth >= measureAfter {
+		s.Checkpoint()
+	}
+}
+
 // Checkpoint returns the last position before the first unhandled event, and the encoded list of handled events after
 // it. The position is zero if none is known. The size of the list determines [Scheduler.IsListFull].
 func (s *Scheduler[E]) Checkpoint() (at tenure.Position, list string) {
@@ -63,19 +94,22 @@ func (s *Scheduler[E]) Checkpoint() (at tenure.Position, list string) {
 
 	list = seqset.Encode(at.SequenceNumber(), s.blocked(), ranges)
 	s.listBytes = len(list)
+	s.endedGrowth = 0
+
 	return at, list
 }
 
-// IsListFull reports whether the list of the latest checkpoint was so long that no call may add a range to it.
+// IsListFull reports whether the list, when it was last measured, was so long that no call may add a range to it.
 func (s *Scheduler[E]) IsListFull() bool { return s.listBytes >= fullList }
 
-// IsListLong reports whether the list of the latest checkpoint was so long that slow keys count in full.
+// IsListLong reports whether it was so long that slow keys count in full.
 func (s *Scheduler[E]) IsListLong() bool { return s.listBytes > longList }
 
 // waitsForList reports whether the list is full, and handling an event would add a range to it. The oldest event and
 // those next to a range can still be handled, which is how the list shrinks again.
 func (s *Scheduler[E]) waitsForList(e *event[E]) bool {
-	if !s.IsListFull() || e.prev == nil {
+	hasRoom := !s.IsListFull() && s.listBytes+s.endedGrowth+s.runningGrowth < listBudget
+	if hasRoom || e.prev == nil {
 		return false
 	}
 

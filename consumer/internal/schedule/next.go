@@ -253,6 +253,13 @@ func (s *Scheduler[E]) take(c *Call[E], e *event[E], limit int) int {
 
 	c.events = append(c.events, e)
 
+	// With a single key, no event passes another, so none adds a range.
+	if s.config.Concurrency > 1 {
+		growth := rangeBytes(e)
+		c.growth += growth
+		s.runningGrowth += growth
+	}
+
 	e.key.inCall++
 	e.key.state = keyCalled
 	if c.retry {

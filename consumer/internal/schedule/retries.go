@@ -21,20 +21,24 @@ func (s *Scheduler[E]) Retries() string {
 		}
 
 		isNeeded := !e.stored && !entry.IsEmpty()
-		if isNeeded && len(entries) < maxRetries {
+		if isNeeded && len(entries) <= maxRetries {
 			entries = append(entries, entry)
 		}
 	}
 
 	// The next owner also needs those that this one has not read again yet.
 	for _, entry := range s.inherited {
-		if entry.SequenceNumber > s.read.SequenceNumber() && len(entries) < maxRetries {
+		if entry.SequenceNumber > s.read.SequenceNumber() && len(entries) <= maxRetries {
 			entries = append(entries, entry)
 		}
 	}
 
-	return record.EncodeRetries(entries)
+	s.omitsRetries = len(entries) > maxRetries
+	return record.EncodeRetries(entries[:min(len(entries), maxRetries)])
 }
+
+// OmitsRetries reports whether the latest result of [Scheduler.Retries] had no room for all events.
+func (s *Scheduler[E]) OmitsRetries() bool { return s.omitsRetries }
 
 // inherit adopts the failures of earlier runs.
 func (s *Scheduler[E]) inherit(entries []record.Retry) {

@@ -85,6 +85,7 @@ type Call[E any] struct {
 	Stalled  bool
 
 	retry  bool
+	growth int // its part of Scheduler.runningGrowth
 	events []*event[E]
 
 	// Inline storage, so that a call with one event needs no further allocation.
@@ -108,6 +109,11 @@ type Scheduler[E any] struct {
 
 	lists     bool // checkpoints may need a list
 	listBytes int  // the size of the latest one
+
+	// How many bytes the calls may add to it: those that have ended since, and those that have not.
+	endedGrowth, runningGrowth int
+
+	omitsRetries bool // see OmitsRetries
 
 	// lastHandled is at least the highest number between two unhandled events that a list must have.
 	lastHandled int64
@@ -287,6 +293,7 @@ func (s *Scheduler[E]) End(c *Call[E]) {
 		}
 	}
 
+	s.countGrowth(c)
 	if s.isDown() {
 		s.planProbe()
 	}

@@ -20,10 +20,7 @@ type Range struct{ From, To int64 }
 const MaxBytes = 128 << 10
 
 // Encode encodes the list for a position. It returns "" if no events after the position are handled and none are
-// blocked.
-//
-// It omits the ranges that do not fit in [MaxBytes], because a checkpoint that is too large could not be written at
-// all. These are the newest events, so the next owner repeats them in order.
+// blocked. The result can exceed [MaxBytes], see [Cut].
 func Encode(position int64, blocked int, ranges []Range) string {
 	if len(ranges) == 0 && blocked == 0 {
 		return ""
@@ -33,17 +30,28 @@ func Encode(position int64, blocked int, ranges []Range) string {
 	text = strconv.AppendInt(append(text, ','), int64(blocked), 10)
 	last := position
 	for _, r := range ranges {
-		fits := len(text)
 		text = strconv.AppendInt(append(text, ','), r.From-last-1, 10)
 		text = strconv.AppendInt(append(text, ','), r.To-r.From+1, 10)
-		if len(text) > MaxBytes {
-			return string(text[:fits])
-		}
-
 		last = r.To
 	}
 
 	return string(text)
+}
+
+// Cut omits the ranges of an encoded list that do not fit in [MaxBytes], and reports whether there were any. These are
+// the newest events, so the next owner repeats them in order.
+func Cut(list string) (_ string, wasCut bool) {
+	if len(list) <= MaxBytes {
+		return list, false
+	}
+
+	// The numbers come in pairs, so a list has an odd number of commas.
+	list = list[:strings.LastIndexByte(list[:MaxBytes+1], ',')]
+	if strings.Count(list, ",")%2 == 0 {
+		list = list[:strings.LastIndexByte(list, ',')]
+	}
+
+	return list, true
 }
 
 // Decode returns the handled events after a position, in order, and the number of blocked events. It returns none if
