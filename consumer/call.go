@@ -53,6 +53,11 @@ func (d *delivery[T]) mayCall() bool {
 		return false
 	}
 
+	// Nack does not wait. If a [Loop] could reject events faster than they are skipped, they would fill the memory.
+	if d.window.isSkipDue() {
+		return false
+	}
+
 	// A single caller pauses for a checkpoint that is due. Concurrent ones continue, see [delivery.isSaveDue].
 	if d.options.Concurrency == 1 && d.isSaveDue() {
 		return false

@@ -141,7 +141,8 @@ func (d *delivery[T]) current() driver.Progress {
 
 	at, list := d.schedule.Checkpoint()
 	if d.window.size() > 0 {
-		at, list = d.window.checkpoint()
+		at = d.window.before
+		list = listAfter(at, d.window.ahead)
 	}
 
 	state := tenure.CheckpointState{
@@ -189,6 +190,9 @@ func (d *delivery[T]) beginTask(now time.Time, isEnding bool) {
 
 	case len(d.window.skipRecords) > 0:
 		d.startTask(d.forgetSkips, taskExclusive)
+
+	case d.window.isSkipDue():
+		d.startTask(d.skipRejected, taskExclusive)
 
 	case d.isSaveDue():
 		d.startTask(d.saveIfDue, taskShared)

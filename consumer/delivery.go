@@ -26,7 +26,7 @@ import (
 //   - Up to Options.Concurrency callers take calls from the scheduler and run the handler, until no event is ready
 //     (call.go). failure.go describes what happens if a call fails.
 //   - One task at a time writes a checkpoint, verifies the ledger (checkpoint.go), or deals with an event that
-//     cannot be decoded (undecodable.go).
+//     cannot be decoded (undecodable.go), or that a [Loop] has rejected.
 //
 // A [Loop] has no callers. Its own goroutines take events from the scheduler, and acknowledge them later (acks.go).
 //
@@ -70,7 +70,7 @@ type delivery[T any] struct {
 	schedule     *schedule.Scheduler[Event[T]] // has the unhandled events; nil until deliver is called
 	buffer       bufferState
 	calls        callState
-	window       ackWindow // always empty unless the handler is a [Loop]
+	window       ackWindow[T] // always empty unless the handler is a [Loop]
 	progress     progressState
 	failures     failureState
 	undecodable  *undecodable[T] // the event at which reading has stopped, or nil
@@ -259,6 +259,7 @@ func (d *delivery[T]) step() (wait time.Duration, isClosed bool) {
 	seen := d.observe(now)
 	isBlockedChanged := d.updateBlocked(now)
 	isExcused := d.isExcused(now)
+	isIdle := d.becomesIdle(now)
 	wait = d.nextWait(now, seen)
 	d.mu.Unlock()
 
@@ -268,8 +269,12 @@ func (d *delivery[T]) step() (wait time.Duration, isClosed bool) {
 		d.markChange()
 	}
 
-	if !seen.stallsAt.IsZero() && !now.Before(seen.stallsAt) {
-		d.run.Abort(errNotAcknowledged)
+	if seen.overdue != nil {
+		d.run.Abort(seen.overdue)
+	}
+
+	if isIdle {
+		d.run.SetIdle()
 	}
 
 	d.setSlow(seen.slow)
@@ -296,8 +301,7 @@ func (d *delivery[T]) nextWait(now time.Time, seen observation) time.Duration {
 	}
 
 	dues := [...]time.Time{
-		d.schedule.Due(now), d.verification.dueAt, seen.checkAgainAt, seen.stallsAt,
-		d.readiness.quietAt, d.readiness.idleAt,
+		d.schedule.Due(now), d.verification.dueAt, seen.checkAgainAt, d.readiness.quietAt, d.readiness.idleAt,
 	}
 
 	for _, due := range dues {

@@ -238,7 +238,7 @@ func (c *failingCallback) handler() handler {
 		return consumer.Batch(10, 0, func(context.Context, []event) error { return c.call("Batch") })
 
 	case "Loop":
-		return consumer.Loop(func(ctx context.Context, r *receiver) error {
+		return consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
 			err := c.call("Loop")
 			for err == nil {
 				_, err = r.Receive(ctx, 1)

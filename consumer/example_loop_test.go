@@ -10,43 +10,63 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 )
 
-// All partitions feed one goroutine, which inserts their events together and then acknowledges them.
+// All partitions feed one goroutine, which inserts their events together and then acknowledges them. It does so once a
+// minute, and whenever a partition moves.
 func ExampleLoop() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 
-	// The queue is closed only after Run has returned, because a shutdown waits for the acknowledgements.
-	queue := make(chan consumer.Received[string], 1000)
+	// The queue has no buffer, so a request to flush cannot overtake its events. It is closed only after Run has returned,
+	// because a shutdown waits for the acknowledgements.
+	queue := make(chan consumer.Received[string])
+	flush := make(chan struct{}, 1)
 	defer close(queue)
 
 	go func() {
 		var batch []consumer.Received[string]
-		for e := range queue {
-			// The partition was lost or has restarted, so the event will come again.
-			if e.Context().Err() != nil {
-				continue
+		minutes := time.Tick(time.Minute)
+
+		for {
+			select {
+			case e, isOpen := <-queue:
+				if !isOpen {
+					return
+				}
+
+				if e.Value == "rice" {
+					stop()
+				}
+
+				if batch = append(batch, e); len(batch) < 10_000 {
+					continue
+				}
+			case <-minutes:
+			case <-flush:
 			}
 
-			// A real program also inserts on a timer, or the last events of a partition would hold up its handover.
-			if batch = append(batch, e); len(batch) < 3 {
-				continue
-			}
-
-			fmt.Println("inserted", batch[0].Value, batch[1].Value, batch[2].Value)
 			for _, e := range batch {
-				e.Ack()
+				// Otherwise the partition was lost or has restarted, and the event will come again.
+				if e.Context().Err() == nil {
+					fmt.Println("inserted", e.Value)
+					e.Ack()
+				}
 			}
 
 			batch = nil
-			stop()
 		}
 	}()
 
-	handler := consumer.Loop(func(ctx context.Context, r *consumer.Receiver[string]) error {
+	handler := consumer.Loop(3*time.Minute, func(ctx context.Context, r *consumer.Receiver[string]) error {
 		for {
 			events, err := r.Receive(ctx, 100)
 			if err != nil {
-				return err // After ErrClosed, the consumer waits for the remaining acknowledgements.
+				// After ErrClosed, the consumer waits for the remaining acknowledgements. Do not make it wait for a timer.
+				select {
+				case flush <- struct{}{}:
+				default: // Another partition has already asked.
+				}
+
+				return err
 			}
 
 			for _, e := range events {
@@ -61,7 +81,9 @@ func ExampleLoop() {
 
 	consumeWords(ctx, "warehouse", handler, new(consumer.Options), "tea", "milk", "rice")
 	// Output:
-	// inserted tea milk rice
+	// inserted tea
+	// inserted milk
+	// inserted rice
 }
 
 // A partition counts letters in memory. It saves a snapshot on a timer and before it moves, and resumes from that.
@@ -78,7 +100,7 @@ func ExampleReceiver_StartAfter() {
 	// A real store would have one for each partition, and would reject a save with an outdated Partition.FencingToken.
 	saved := snapshot{Letters: len("tea"), Last: 0}
 
-	count := consumer.Loop(func(ctx context.Context, r *consumer.Receiver[string]) error {
+	count := consumer.Loop(5*time.Minute, func(ctx context.Context, r *consumer.Receiver[string]) error {
 		state := saved
 		if err := r.StartAfter(tenure.At(state.Last).WithGeneration(state.Generation)); err != nil {
 			return err

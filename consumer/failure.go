@@ -197,6 +197,13 @@ var errOnSkip = errors.New("OnSkip failed")
 func (d *delivery[T]) permitSkip(event Event[T], cause error) (skips int, rejection error) {
 	d.mu.Lock()
 	skips = d.failures.skipsInARow
+
+	// A [Loop] may hold the earlier events for minutes. If all undecodable events in that time counted as one series, an
+	// archive would get past only ten of them with each file. They join the count once the window has reached them.
+	if w := &d.window; w.precedes(event.Position) {
+		skips = w.skipsBefore(w.to)
+	}
+
 	d.mu.Unlock()
 
 	onSkip := d.ownership.handler.onSkip
@@ -241,12 +248,16 @@ func (d *delivery[T]) storeSkip(at tenure.Position, cause error, inARow int, cov
 	// crash would then lose the event without a trace. prepare runs while no other checkpoint can be written, and if this
 	// one fails, the run writes no more.
 	prepare := func() {
+		if w := &d.window; w.precedes(at) {
+			w.undecodable = append(w.undecodable, w.to)
+		} else {
+			// This is less than inARow if another call has succeeded meanwhile.
+			d.failures.skipsInARow = min(d.failures.skipsInARow+1, inARow)
+		}
+
 		cover()
 		d.readiness.hasMovedOn = true
 		d.readiness.quietAt = time.Now().Add(quietAfterFailure)
-
-		// This is less than inARow if another call has succeeded meanwhile.
-		d.failures.skipsInARow = min(d.failures.skipsInARow+1, inARow)
 	}
 
 	return d.checkpoint(prepare, putRecord)

@@ -18,8 +18,9 @@ import (
 // Even after a [tenure.Permanent] error, an event is retried instead of skipped if [Options].MaxConsecutiveSkips events
 // in a row were already skipped.
 type Handler[T any] struct {
-	size int
-	wait time.Duration
+	size    int
+	wait    time.Duration
+	ackWait time.Duration // of a [Loop]
 
 	// Exactly one of these is set.
 	handle     func(ctx context.Context, events []Event[T]) error
@@ -69,7 +70,7 @@ func Batch[T any](size int, wait time.Duration, handle func(ctx context.Context,
 
 // OnSkip returns a handler that calls f before it skips an event, for example to write it to a dead-letter queue. The
 // event is skipped only once f returns nil; otherwise the handler is called again, even after a
-// [tenure.Permanent] error. After a crash, f can be called again for an event.
+// [tenure.Permanent] error, and a [Loop] restarts. After a crash or a restart, f can be called again for an event.
 //
 // A partition skips one event at a time. f has a StallLimit of its own. If it returns [tenure.RetryAfter], the event's
 // retry waits for that long. The class of its error makes no other difference.
@@ -88,5 +89,6 @@ func (h Handler[T]) validate(options *Options, problems *validate.Problems) {
 	check(exists, "", "without a function", "one from Each, Batch, Loop or exactlyonce, with a function that is not nil")
 	check(!exists || h.size > 0, "size", h.size, "1 or more")
 	check(h.wait >= 0, "wait", h.wait, "0 or more")
+	check(h.loop == nil || h.ackWait > 0, "ackWait", h.ackWait, "more than 0, and well above the time between flushes")
 	check(!h.wantOnSkip || h.onSkip != nil, "OnSkip", "nil", "a function")
 }

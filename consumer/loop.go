@@ -22,7 +22,7 @@ import (
 // receives events when it wants them, and acknowledges each one once its effect is durable, at any time and in any
 // order:
 //
-//	func(ctx context.Context, r *consumer.Receiver[Order]) error {
+//	consumer.Loop(time.Minute, func(ctx context.Context, r *consumer.Receiver[Order]) error {
 //		for {
 //			events, err := r.Receive(ctx, 100)
 //			if err != nil {
@@ -32,17 +32,28 @@ import (
 //				pipeline.Send(ctx, e.Value, e.Ack) // blocks while it is full, and calls Ack later
 //			}
 //		}
-//	}
+//	})
 //
 // Use it if the destination acknowledges later, if one batch spans partitions or is too large for memory, or if a
 // partition has state. The stream is read as for any other handler.
+//
+// # How long an acknowledgement may take
+//
+// ackWait must be positive. The partition fails, and names the event, if its oldest unacknowledged event stays the same
+// for that long, or if it has none, and run leaves waiting events unreceived for that long. The cause of ctx then
+// matches [balancer.ErrStalled]. The time starts over whenever the oldest event is acknowledged, so a deep queue that
+// moves is healthy. Until it is up, nothing is reported.
+//
+// Choose the time between your flushes, plus the longest outage of the destination that your own retries should hide.
+// A longer outage repeats the unacknowledged events, and a lost acknowledgement repeats up to ackWait's worth. If
+// ackWait is shorter than the time between flushes, no event ever gets through.
 //
 // # Stopping
 //
 // When the partition moves, the consumer stops or reading has to start over, Receive returns [ErrClosed]. run should
 // then flush what it holds, and return that error or nil. The consumer waits for the remaining acknowledgements, so a
-// rebalance or a shutdown repeats no events, provided that all this takes less than the drain timeout. ctx stays valid
-// until then, even after run has returned.
+// rebalance or a shutdown repeats no events, provided that all this takes less than the drain timeout. That replaces
+// ackWait, so do not wait for a timer to flush. ctx stays valid until then, even after run has returned.
 //
 // Receive also returns ErrClosed once ctx is canceled: the partition is lost, or the drain timeout has expired. Another
 // process may own it already, so flush only if ctx.Err() is nil. The process can still be paused after that check. If
@@ -50,19 +61,18 @@ import (
 //
 // # Failures
 //
-// Any other return, a panic or [Received.Nack] fails the partition. The consumer waits for no acknowledgement, and
-// calls run again with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. That, a crash or a
-// drain timeout repeats all events from the oldest one that was not acknowledged, even later ones that were. A crash
-// also repeats those that the stored checkpoint did not cover yet: at most one CheckpointInterval's worth, or
-// [Options].CheckpointCount. Receive waits for the checkpoint when either limit is reached, but Ack does not, so the
-// events that run holds at that moment come on top.
+// Any other return, even ErrClosed joined with another error, fails the partition. So do a panic, the end of ackWait,
+// and [Received.Nack] with an error that is not permanent. The consumer waits for no acknowledgement, and calls run
+// again with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. A move ends either wait. The
+// partition counts as failing until its oldest event is acknowledged, or it has nothing to do.
 //
-// The consumer neither retries nor skips an event that run has received. To ignore one, acknowledge it. If you retry a
-// destination yourself, nothing is repeated, but the consumer does not know the error. It reports a slow call, in the
-// log, "tenure partition list" and "tenure doctor", if for half the drain timeout:
+// A failure, a crash or a drain timeout repeats all events from the oldest one that was not acknowledged, even later
+// ones that were. A crash also repeats those that the stored checkpoint did not cover yet: at most one
+// CheckpointInterval's worth, or [Options].CheckpointCount. Receive waits for the checkpoint when either limit is
+// reached, but Ack does not, so the events that run holds at that moment come on top.
 //
-//   - events are waiting, but run does not call Receive, for example because its queue is full; or
-//   - an event is not acknowledged, although a later one is.
+// The consumer does not retry a single event. To ignore one, acknowledge it. To skip one and keep a record of that,
+// pass a [tenure.Permanent] error to Nack.
 //
 // # Options
 //
@@ -72,15 +82,14 @@ import (
 //   - For [Consumer.Ready], a success is the acknowledgement of a partition's oldest event, even one that you ignore.
 //     A partition that waits for that is not idle, so each step of a rollout waits for the first flush. An event on
 //     which run always fails is no excuse.
-//   - StallLimit restarts a partition that has events to receive or to acknowledge, but whose oldest one has not been
-//     acknowledged for that long. So it must be well above the time between your flushes. Once the receiver is
-//     closed, the drain timeout applies instead. Until the first Receive, the limit is at least a minute.
-//   - SkipAfter and [Handler.OnSkip] apply only to events that cannot be decoded.
+//   - StallLimit applies only to [Handler.OnSkip], and to the time before the first Receive, for which it is at least
+//     a minute.
+//   - SkipAfter applies only to events that cannot be decoded.
 //   - Concurrency must not be above 1: start your own goroutines.
 //
 // Unlike the calls of other handlers, Receive does not wait for a free CPU.
-func Loop[T any](run func(ctx context.Context, r *Receiver[T]) error) Handler[T] {
-	return Handler[T]{size: 1, loop: run}
+func Loop[T any](ackWait time.Duration, run func(ctx context.Context, r *Receiver[T]) error) Handler[T] {
+	return Handler[T]{size: 1, ackWait: ackWait, loop: run}
 }
 
 // ErrClosed is returned by [Receiver.Receive] once it will return no more events: the partition is draining or lost,
@@ -104,29 +113,38 @@ type Receiver[T any] struct {
 	available chan struct{}               // wakes Receive
 }
 
-// Received is an event that a [Receiver] has returned. No checkpoint passes it until it is acknowledged.
+// Received is an event that a [Receiver] has returned. No checkpoint passes it until it is acknowledged or skipped.
+// Of [Received.Ack], [Receiver.AckAll] and [Received.Nack], the first call decides what happens to it.
 type Received[T any] struct {
 	Event[T]
 
-	receipt receipt[T]
+	delivery *delivery[T]
+	place    place // The handler may change the event's own position.
 }
 
 // Ack acknowledges that the event's effect is durable, or that it needs none. It returns immediately, and may be called
 // from any goroutine, in any order, and more than once. It does nothing once the handler's context is canceled: the
 // partition's next owner gets the event again.
 func (e Received[T]) Ack() {
-	if r := e.receipt; r.delivery != nil {
-		r.delivery.acknowledge(func(w *ackWindow) { w.ack(r.index, r.position) })
+	if e.delivery != nil {
+		e.delivery.acknowledge(func(w *ackWindow[T]) { w.settle(e.place) })
 	}
 }
 
-// Nack fails the partition because the event cannot be delivered, as if the function of [Loop] had returned err. It
-// also works after that function has returned, and then ends the wait for acknowledgements. It cancels the handler's
-// context, so all events from the oldest unacknowledged one are repeated. Like Ack, it may be called from any
-// goroutine.
+// Nack reports that the event cannot be delivered. Like Ack, it returns immediately, may be called from any goroutine,
+// even after the function of [Loop] has returned, and does nothing once the handler's context is canceled.
+//
+// With a [tenure.Permanent] error, the event is skipped, and the partition continues. That happens once all earlier
+// events are acknowledged or skipped: the consumer calls [Handler.OnSkip], and stores a record for "tenure event list".
+// Receive waits meanwhile. No checkpoint passes the event before, even after [Receiver.AckAll].
+//
+// Any other error fails the partition, and "tenure partition list" names the event. So does a skip that is refused,
+// because OnSkip has failed, or [Options].MaxConsecutiveSkips events in a row were skipped. The handler's context is
+// canceled, and all events from the oldest unacknowledged one are repeated.
 func (e Received[T]) Nack(err error) {
-	if r := e.receipt; r.delivery != nil {
-		r.delivery.nack(r.position, cmp.Or(err, errNacked))
+	if e.delivery != nil {
+		e.Position = e.place.position
+		e.delivery.nack(rejection[T]{place: e.place, event: e.Event, cause: cmp.Or(err, errNacked)})
 	}
 }
 
@@ -136,8 +154,8 @@ var errNacked = errors.New("the handler has called Nack with a nil error")
 // the consumer waits for acknowledgements. Once it is canceled, the event is stale: it will be delivered again, here or
 // elsewhere. So a queue that outlives the function should drop such events, or each restart adds another copy.
 func (e Received[T]) Context() context.Context {
-	if d := e.receipt.delivery; d != nil {
-		return d.owned
+	if e.delivery != nil {
+		return e.delivery.owned
 	}
 
 	return context.Background()
@@ -149,8 +167,11 @@ func (e Received[T]) Context() context.Context {
 //
 // The position becomes the checkpoint, and is compared with the stream's [Bounds] like any other. So if the partition
 // was recreated, the next event is the first of a new generation, and if it was truncated, it is paused. An operator's
-// reset has no effect on such a handler: to replay events, replace its snapshot. An event that was skipped because it
-// could not be decoded stays skipped, unless it can be decoded by now.
+// reset has no effect on such a handler: to replay events, replace its snapshot. Skipped events stay skipped, even
+// after the position, until "tenure event forget" has removed their records.
+//
+// A snapshot can pass an event that you have rejected with Nack. If the run ends before that is skipped, or the skip is
+// refused, the event gets neither OnSkip nor a record. So if you need it, save it before the snapshot.
 //
 // Errors: [tenure.ErrInvalidArgument], if the position has no sequence number, or Receive was already called. The same
 // if the position is after the one given to "tenure checkpoint truncate" or "reset --reapply", until the snapshot is
@@ -191,8 +212,8 @@ func (r *Receiver[T]) isWanted() bool {
 }
 
 // Receive returns the next events in order, at least one and at most limit. It waits only while there are none, or
-// while a checkpoint is overdue. ctx limits this call alone, so a program that flushes on a timer passes a deadline,
-// and calls Receive again afterwards.
+// for an overdue checkpoint or a skip. ctx limits this call alone, so a program that flushes on a timer passes a
+// deadline, and calls Receive again afterwards.
 //
 // It returns either events or an error. The errors of the stream are retried, see [Reader].
 //
@@ -242,7 +263,7 @@ func (r *Receiver[T]) Receive(ctx context.Context, limit int) ([]Received[T], er
 // because later events may have been received in the meantime.
 func (r *Receiver[T]) AckAll() {
 	if d := r.delivery.Load(); d != nil {
-		d.acknowledge((*ackWindow).ackAll)
+		d.acknowledge((*ackWindow[T]).settleAll)
 	}
 }
 
@@ -285,8 +306,8 @@ func (o *ownership[T]) runLoop(stored driver.Progress) error {
 		available: make(chan struct{}, 1),
 	}
 
-	// If reading fails, the receiver closes although the member does not drain, and the delivery no longer watches the
-	// stall limit. Without a timeout of its own, a handler that waits for its destination could keep the partition
+	// If reading fails, the receiver closes although the member does not drain, and the delivery no longer watches
+	// ackWait. Without a timeout of its own, a handler that waits for its destination could keep the partition
 	// forever.
 	timeout := time.AfterFunc(math.MaxInt64, func() { o.run.Abort(balancer.ErrDrainTimeout) })
 	defer timeout.Stop()
@@ -315,7 +336,7 @@ func (o *ownership[T]) runLoop(stored driver.Progress) error {
 	}
 
 	if d := o.receiver.delivery.Load(); d != nil {
-		d.awaitAcks()
+		return errors.Join(deliveryErr, d.awaitAcks())
 	}
 
 	return deliveryErr

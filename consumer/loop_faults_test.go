@@ -22,7 +22,7 @@ import (
 
 // fromSnapshot returns a handler that starts after its snapshot, and saves that after each Receive.
 func (w *world) fromSnapshot(last *atomic.Int64) handler {
-	return consumer.Loop(func(ctx context.Context, r *receiver) error {
+	return consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
 		if err := r.StartAfter(tenure.At(last.Load())); err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ func TestLoop_CheckpointAfterNackKeepsAcknowledgements(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// The function checkpoints on its way out, whatever has happened.
 		starts := make(chan int64, 10)
-		w.start(backlog(100), consumer.Loop(func(ctx context.Context, r *receiver) error {
+		w.start(backlog(100), consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
 			defer func() { _ = r.Checkpoint() }()
 
 			events := (&loopCall{receiver: r, w: w, ctx: ctx}).receive(10)
@@ -181,7 +181,7 @@ func TestNack_BacksOffWhateverItsError(t *testing.T) {
 	for name, fail := range ways {
 		subtest(t, name, func(t *testing.T, w *world) {
 			var runs atomic.Int64
-			w.start(backlog(100), consumer.Loop(func(ctx context.Context, r *receiver) error {
+			w.start(backlog(100), consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
 				events, err := r.Receive(ctx, 1)
 				if err != nil {
 					return err

@@ -37,7 +37,7 @@ type loopCalls chan *loopCall
 func (w *world) loop() (handler, loopCalls) {
 	calls := make(loopCalls, 10)
 
-	return consumer.Loop(func(ctx context.Context, r *receiver) error {
+	return consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
 		c := &loopCall{receiver: r, w: w, ctx: ctx, result: make(chan error, 1)}
 		calls <- c
 
@@ -191,7 +191,7 @@ func TestLoop_IgnoresAcknowledgementsAfterCancellation(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// The function acknowledges its second event only because the stall limit has canceled the request.
 		first := make(chan int64, 10)
-		h := consumer.Loop(func(ctx context.Context, r *receiver) error {
+		h := consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
 			events := (&loopCall{receiver: r, w: w, ctx: ctx}).receive(2)
 			first <- events[0].Value
 			events[0].Ack()
@@ -262,7 +262,7 @@ func TestLoop_FailureRestartsWithoutWaiting(t *testing.T) {
 func TestLoop_LaterAcknowledgementsDoNotResetBackoff(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// Each call fails on its first event, after it has delivered the second.
-		p := w.start(backlog(100), consumer.Loop(func(ctx context.Context, r *receiver) error {
+		p := w.start(backlog(100), consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
 			call := &loopCall{receiver: r, w: w, ctx: ctx}
 			call.receive(2)[1].Ack()
 

@@ -22,8 +22,8 @@ type Options struct {
 	// later fails with [balancer.ErrStalled], even if it returns nil, and its error keeps its class. If it is still
 	// running 5 s later, the partition restarts, on another member if necessary, so its effects can overlap with those
 	// of the retry. It then uses an attempt, or the events of its batch are tried one by one. A minute later,
-	// [Consumer.Alive] fails. Opening a ledger, and its methods other than Apply, get at least a minute. For a
-	// [Loop], the limit applies to the oldest event that is not acknowledged.
+	// [Consumer.Alive] fails. Opening a ledger, and its methods other than Apply, get at least a minute. So does a
+	// [Loop] for its first Receive. After that, its own ackWait applies.
 	balancer.Options
 
 	// Concurrency is the maximum number of concurrent calls per partition. Events with the same key stay in order, and

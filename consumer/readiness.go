@@ -33,6 +33,7 @@ type readinessState struct {
 
 	isBlocked  bool // see [tenure.CheckpointState].Blocked
 	hasMovedOn bool // an event was handled or skipped
+	wasIdle    bool // the member was told that there has been nothing to do
 }
 
 // setCaughtUp records whether a page or the bounds have shown the reader at the end of the stream. Any goroutine may
@@ -60,7 +61,8 @@ func (d *delivery[T]) setIdleAt(at time.Time) {
 
 // readinessChanged wakes the loop, unless it has no use for the change. The caller holds d.mu.
 func (d *delivery[T]) readinessChanged() {
-	if d.readiness.isBlocked || !d.run.HasBeenReady() {
+	lacksProof := d.progress.handled == 0 && !d.readiness.wasIdle
+	if lacksProof || d.readiness.isBlocked || !d.run.HasBeenReady() {
 		signal(d.changed)
 	}
 }
@@ -82,6 +84,16 @@ func (d *delivery[T]) isIdle(now time.Time) bool {
 
 	events, _ := d.schedule.Usage()
 	return isCaughtUp && events+d.window.size() == 0 && d.undecodable == nil
+}
+
+// becomesIdle reports whether the partition is idle for the first time. The caller holds d.mu.
+func (d *delivery[T]) becomesIdle(now time.Time) bool {
+	if d.readiness.wasIdle {
+		return false
+	}
+
+	d.readiness.wasIdle = d.isIdle(now)
+	return d.readiness.wasIdle
 }
 
 // updateBlocked updates the checkpoint's field Blocked, and reports whether it has changed. The caller holds d.mu.

@@ -20,8 +20,8 @@ type observation struct {
 	failure driver.FailureReport
 
 	slow         driver.Timed // the oldest call if it is slow, and otherwise zero
-	checkAgainAt time.Time    // when it will become slow
-	stallsAt     time.Time    // when a [Loop] reaches its stall limit, or zero
+	checkAgainAt time.Time    // when it will become slow, or a [Loop] overdue
+	overdue      error        // ends the run of a [Loop] whose time is up
 }
 
 // slowCall is the call that the member is timing, in order to log and publish it. A timer for each call would be too

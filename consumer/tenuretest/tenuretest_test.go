@@ -238,7 +238,7 @@ func newFleet() *fleet { return &fleet{orders: consumertest.NewStream[string](gr
 
 // serve returns the program of one replica. Only a drain makes it checkpoint.
 func (f *fleet) serve(name string) func(context.Context, *clientv3.Client) error {
-	handler := consumer.Loop(func(ctx context.Context, r *consumer.Receiver[string]) error {
+	handler := consumer.Loop(time.Hour, func(ctx context.Context, r *consumer.Receiver[string]) error {
 		for {
 			events, err := r.Receive(ctx, 1)
 			switch {

@@ -26,6 +26,8 @@ import (
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 
+const filePeriod = 10 * time.Minute
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, os.Getenv("EVENTHUB_CONNECTION_STRING"))
@@ -48,7 +50,8 @@ func run(ctx context.Context, connectionString string) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	c, err := consumer.New(etcd, stream, consumer.Loop(archive), &consumer.Options{
+	// An event waits for the end of its file, and then for the disk.
+	c, err := consumer.New(etcd, stream, consumer.Loop(filePeriod+time.Minute, archive), &consumer.Options{
 		Options: balancer.Options{Check: stream.Ping},
 	})
 	if err != nil {
@@ -62,7 +65,7 @@ type receiver = consumer.Receiver[*azeventhubs.ReceivedEventData]
 // archive writes the files of one partition. The first one is short, because a process becomes ready with its first
 // acknowledgement, and each step of a rollout would otherwise take ten minutes.
 func archive(ctx context.Context, r *receiver) error {
-	for period := 10 * time.Second; ; period = 10 * time.Minute {
+	for period := 10 * time.Second; ; period = filePeriod {
 		if err := writeFile(ctx, r, period); err != nil {
 			return err
 		}

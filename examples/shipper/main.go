@@ -42,6 +42,7 @@ const (
 
 	batchWait      = 100 * time.Millisecond
 	requestTimeout = 10 * time.Second // leaves a drain time for a retry
+	ackWait        = time.Minute      // After a longer outage, partitions are shown as failing, and restart.
 )
 
 func main() {
@@ -78,7 +79,7 @@ func run(ctx context.Context, connectionString, url string) error {
 	defer running.Wait()
 	defer stop()
 
-	c, err := consumer.New(etcd, stream, consumer.Loop(p.feed), &consumer.Options{
+	c, err := consumer.New(etcd, stream, consumer.Loop(ackWait, p.feed), &consumer.Options{
 		Options: balancer.Options{Check: stream.Ping},
 	})
 	if err != nil {
@@ -158,8 +159,8 @@ func (p *pipeline) nextBatch(ctx context.Context) (batch []entry) {
 // deliver retries a batch until the destination accepts it. During an outage, the window therefore fills up, and the
 // other events wait in the hub. A drain then times out, and the next owner starts at the oldest unacknowledged event.
 //
-// No checkpoint passes an event that is never accepted. If your destination rejects some for good, store those
-// elsewhere and acknowledge them.
+// No checkpoint passes an event that is never accepted. If your destination rejects some for good, call their
+// Nack with a tenure.Permanent error.
 func (p *pipeline) deliver(ctx context.Context, batch []entry) {
 	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 5*time.Second) {
 		// If a partition was lost while its events waited, its next owner sends them, and we would only add duplicates.

@@ -42,7 +42,7 @@ func backlogIntoPipeline(partitions int) candidate {
 
 		source := consumer.Source{Group: groupOf("pipeline"), Partitions: balancer.Fixed(harness.Partitions(partitions)...)}
 		stream := consumer.Poll(source, time.Second, fetch)
-		defer joinSimulated(t, etcdsim.New(t, rand.Uint64()), stream, consumer.Loop(p.feed), 1)()
+		defer joinSimulated(t, etcdsim.New(t, rand.Uint64()), stream, consumer.Loop(time.Minute, p.feed), 1)()
 		<-time.After(length)
 
 		return measures{rate: float64(p.acked.Load()) / length.Seconds()}

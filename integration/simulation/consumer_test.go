@@ -265,7 +265,7 @@ func (c *consumers) newRunner(m *member) (runner, error) {
 	case "ledger":
 		handler = consumer.WithLedger(in.batchSize(), in.BatchWait.get(), m.openLedger)
 	case "window", "flush":
-		handler = consumer.Loop(m.runLoop)
+		handler = consumer.Loop(in.ackWait(), m.runLoop)
 	}
 
 	return consumer.New(m.process.client, stream{m}, handler.OnSkip(m.onSkip), m.consumerOptions())

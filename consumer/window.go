@@ -1,0 +1,195 @@
+package consumer
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record/seqset"
+)
+
+// ackWindow is the events that a [Loop] has received, from the oldest one that is neither acknowledged nor skipped.
+// Their indexes count from 0. delivery.mu guards it.
+//
+// An event is settled by its first Ack, or by a Nack that rejects it for good. The window moves past the settled events
+// in order, but stops at a rejected one until that is skipped.
+//
+// A handler may hold millions of events, so the window keeps only ranges of them, and those that are rejected.
+type ackWindow[T any] struct {
+	from, to int // the window has these indexes, except to
+
+	before  tenure.Position // where reading would resume with the event at from
+	last    tenure.Position // of the event before to
+	numbers []seqset.Range  // the sequence numbers of the events
+	ahead   []seqset.Range  // the events that earlier owners had handled when the window was last empty
+
+	settled  []settledRange // ascending, and never adjacent
+	rejected []rejection[T] // ascending
+
+	// undecodable has an entry for each event after the one at from that was skipped without being received. The entry is
+	// the index of the next event.
+	undecodable []int
+
+	skipRecords []groups.SkippedEvent // of the next events, which wait until they are deleted
+
+	waitingSince time.Time // since when the handler owes an acknowledgement or a Receive, or zero
+}
+
+// settledRange is consecutive events that are settled.
+type settledRange struct {
+	from, to int
+	last     tenure.Position
+}
+
+// place is where an event is in a window.
+type place struct {
+	index              int
+	previous, position tenure.Position // where reading would resume with the event, and after it
+}
+
+// rejection is an event that waits to be skipped.
+type rejection[T any] struct {
+	place place
+	event Event[T]
+	cause error
+}
+
+func (w *ackWindow[T]) size() int { return w.to - w.from }
+
+// oldest returns the position of the event at from, which must exist. It has no offset.
+func (w *ackWindow[T]) oldest() tenure.Position {
+	number := max(w.numbers[0].From, w.before.SequenceNumber()+1)
+	return tenure.At(number).WithGeneration(w.last.Generation())
+}
+
+// add appends an event.
+func (w *ackWindow[T]) add(at tenure.Position) place {
+	added := place{index: w.to, previous: w.last, position: at}
+
+	w.to++
+	w.last = at
+	w.numbers = seqset.Add(w.numbers, at.SequenceNumber())
+
+	return added
+}
+
+// find returns the first settled range that ends after an index, and whether the event there is settled.
+func (w *ackWindow[T]) find(index int) (i int, isSettled bool) {
+	i, _ = slices.BinarySearchFunc(w.settled, index+1, func(r settledRange, end int) int { return cmp.Compare(r.to, end) })
+	return i, index < w.from || (i < len(w.settled) && w.settled[i].from <= index)
+}
+
+// settle settles an event, unless it is settled already.
+func (w *ackWindow[T]) settle(p place) {
+	i, isSettled := w.find(p.index)
+	if isSettled {
+		return
+	}
+
+	// The event may join the ranges on both sides.
+	joined := settledRange{from: p.index, to: p.index + 1, last: p.position}
+	first, end := i, i
+	if end < len(w.settled) && w.settled[end].from == joined.to {
+		joined.to = w.settled[end].to
+		joined.last = w.settled[end].last
+		end++
+	}
+
+	if first > 0 && w.settled[first-1].to == joined.from {
+		first--
+		joined.from = w.settled[first].from
+	}
+
+	w.settled = slices.Replace(w.settled, first, end, joined)
+}
+
+// settleAll settles all events.
+func (w *ackWindow[T]) settleAll() {
+	if w.size() > 0 {
+		w.settled = []settledRange{{from: w.from, to: w.to, last: w.last}}
+	}
+}
+
+// reject settles an event that is not settled yet, and makes the window stop there.
+func (w *ackWindow[T]) reject(r rejection[T]) {
+	at, _ := slices.BinarySearchFunc(w.rejected, r.place.index, func(other rejection[T], index int) int {
+		return cmp.Compare(other.place.index, index)
+	})
+
+	w.rejected = slices.Insert(w.rejected, at, r)
+	w.settle(r.place)
+}
+
+// isSkipDue reports whether the oldest event is rejected.
+func (w *ackWindow[T]) isSkipDue() bool {
+	return len(w.rejected) > 0 && w.rejected[0].place.index == w.from
+}
+
+// passAcknowledged moves the window past the acknowledged events at its start, and reports whether there were any.
+func (w *ackWindow[T]) passAcknowledged() bool {
+	if len(w.settled) == 0 || w.settled[0].from > w.from || w.isSkipDue() {
+		return false
+	}
+
+	if first := w.settled[0]; len(w.rejected) == 0 || w.rejected[0].place.index >= first.to {
+		w.moveTo(first.to, first.last)
+	} else {
+		w.moveTo(w.rejected[0].place.index, w.rejected[0].place.previous)
+	}
+
+	return true
+}
+
+// passRejected moves the window past its oldest event, whose skip is due.
+func (w *ackWindow[T]) passRejected() {
+	w.moveTo(w.from+1, w.rejected[0].place.position)
+
+	w.rejected[0] = rejection[T]{}
+	w.rejected = w.rejected[1:]
+}
+
+// moveTo moves the window's start, within the first settled range or to its end.
+func (w *ackWindow[T]) moveTo(index int, before tenure.Position) {
+	w.from = index
+	w.before = before
+	w.waitingSince = time.Time{}
+
+	switch {
+	case w.settled[0].to > index:
+	case len(w.settled) == 1:
+		// The capacity stays, so that acknowledgements in order allocate nothing.
+		w.settled = w.settled[:0]
+	default:
+		w.settled = w.settled[1:]
+	}
+
+	for len(w.numbers) > 0 && w.numbers[0].To <= before.SequenceNumber() {
+		w.numbers = w.numbers[1:]
+	}
+}
+
+// skipsBefore returns how many undecodable events were skipped directly before the event at an index.
+func (w *ackWindow[T]) skipsBefore(index int) int {
+	first, _ := slices.BinarySearch(w.undecodable, index)
+	end, _ := slices.BinarySearch(w.undecodable, index+1)
+
+	return end - first
+}
+
+// passUndecodable forgets the undecodable events that the window has reached. It returns how many of them directly
+// precede its start.
+func (w *ackWindow[T]) passUndecodable() (skips int) {
+	skips = w.skipsBefore(w.from)
+
+	end, _ := slices.BinarySearch(w.undecodable, w.from+1)
+	w.undecodable = w.undecodable[end:]
+
+	return skips
+}
+
+// precedes reports whether the window has events, which all come before a position.
+func (w *ackWindow[T]) precedes(at tenure.Position) bool {
+	return w.size() > 0 && w.last.SequenceNumber() < at.SequenceNumber()
+}
