@@ -27,7 +27,7 @@ type database struct {
 	before func(call string) error // is called first in each method, if it is not nil
 
 	mu       sync.Mutex
-	id, name string
+	id       string
 	latest   string         // the generation of the only record
 	applied  map[int64]bool // by sequence number; false for a gap
 	rejects  func(n int64) bool
@@ -156,7 +156,7 @@ func (l *ledger) Record() driver.Record {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	record := driver.Record{ID: l.id, Name: l.name, Generation: l.latest}
+	record := driver.Record{ID: l.id, Generation: l.latest}
 	record.Applied = seqset.Add(nil, slices.Sorted(maps.Keys(l.knows))...)
 
 	return record

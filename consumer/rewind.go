@@ -51,7 +51,7 @@ func (d *delivery[T]) resume() error {
 	// Find the summaries that this record must agree with. If its ID is unknown, there are none. The database may be
 	// empty, or the effects may have been copied without the record. In the second case a rewind would apply every event
 	// twice, which cannot be undone, so we only warn.
-	expected, former := stored.Expect(found.ID, found.Name)
+	expected, former := stored.Expect(found.ID)
 	switch {
 	case hasSummary && len(expected) == 0:
 		stored.Missing = time.Now()

@@ -239,28 +239,21 @@ func TestRewind_WhenRecordReturns(t *testing.T) {
 	})
 }
 
-// A rollout moves a partition back and forth between two records. The new one was created when the effects already
+// A rollout moves a partition back and forth between two databases. The new one was created when the effects already
 // existed.
 func TestRewind_AlternatingRecordsRepeatNoEffects(t *testing.T) {
-	t.Parallel()
-	for name, test := range map[string]struct {
-		id, name string
-		old      []int64
-	}{
-		"another name":     {"shop", "new", []int64{0, 1, 4, 5}},
-		"another database": {"copy", "", upTo(6)},
-	} {
-		subtest(t, name, func(t *testing.T, w *world) {
-			old, next := newDatabase(w), newDatabase(w)
-			next.id, next.name = test.id, test.name
-			old.consume(backlog(2), options{})
-			next.consume(backlog(4), options{})
-			old.consume(backlog(6), options{})
-			next.consume(backlog(8), options{})
-			require.Equal(t, test.old, old.effects())
-			require.Equal(t, []int64{2, 3, 6, 7}, next.effects())
-		})
-	}
+	simulate(t, func(t *testing.T, w *world) {
+		old, next := newDatabase(w), newDatabase(w)
+		next.id = "copy"
+
+		old.consume(backlog(2), options{})
+		next.consume(backlog(4), options{})
+		old.consume(backlog(6), options{})
+		next.consume(backlog(8), options{})
+
+		require.Equal(t, upTo(6), old.effects())
+		require.Equal(t, []int64{2, 3, 6, 7}, next.effects())
+	})
 }
 
 func TestRewind_WarnsIfItUndoesResetToOffset(t *testing.T) {

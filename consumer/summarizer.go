@@ -81,7 +81,6 @@ func (s *summarizer) summarize(at tenure.Position, lastEvent int64) (string, err
 	position := at.SequenceNumber()
 	return ledger.Summary{
 		Record:     record.ID,
-		Name:       record.Name,
 		Generation: record.Generation,
 		Applied:    ledger.Summarize(applied, max(position, lastEvent)),
 		LastEvent:  lastEvent,

@@ -33,7 +33,7 @@ func TestBudget_SharedPoolKeepsOneConnectionFree(t *testing.T) {
 				inFirstCall.pause()
 				return errors.Join(err, pool.query(ctx))
 			}
-			return db.eventLedger(strconv.FormatInt(n, 10), w.partition("0"), apply).Apply(ctx, span(0, 0))
+			return db.eventLedger(w.partition(strconv.FormatInt(n, 10)), apply).Apply(ctx, span(0, 0))
 		}
 
 		// One call uses the whole budget. The second package's call waits, and so does a third that is only starting.

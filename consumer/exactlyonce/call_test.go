@@ -195,7 +195,7 @@ func TestStallLimit_WaitForRecordIsTransient(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		// Another call's takeover never ends.
-		ledger := newEventLedger[pgx.Tx, int64](&Database[pgx.Tx]{}, "effects", &consumer.Partition{}, nil)
+		ledger := newEventLedger[pgx.Tx, int64](&Database[pgx.Tx]{}, &consumer.Partition{}, nil)
 		ledger.Attach(driver.LedgerOwner{StallLimit: stallLimit})
 		require.True(t, ledger.lock.TryAcquire(1))
 
@@ -221,7 +221,7 @@ func TestStallLimit_ConsumerTerminatesDeadTransaction(t *testing.T) {
 	next := w.start("next")
 	stream := w.stream(map[string][]event{"0": span(0, 9)})
 	options := consumer.Options{Options: balancer.Options{StallLimit: stallLimit}}
-	w.consume(w.startEtcd(), stream, next.db.events("effects", 100, next.apply), options, 10)
+	w.consume(w.startEtcd(), stream, next.db.events(100, next.apply), options, 10)
 
 	w.requireEffects(10)
 }

@@ -27,7 +27,7 @@ func TestLedger_Conforms(t *testing.T) {
 			p := w.partition("0")
 			p.FencingToken = token
 
-			return newEventLedger(db, "effects", p, func(ctx context.Context, _ pgx.Tx, events []event) error {
+			return newEventLedger(db, p, func(ctx context.Context, _ pgx.Tx, events []event) error {
 				return apply(ctx, events)
 			})
 		}

@@ -197,7 +197,7 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 		name, columns string
 	}{
 		{qualified: &db.identity, name: "tenure_identity", columns: "id"},
-		{qualified: &db.stream, name: "tenure_stream", columns: "id, handler, consumer_group, partition, generation, epoch"},
+		{qualified: &db.stream, name: "tenure_stream", columns: "id, consumer_group, partition, generation, epoch"},
 		{qualified: &db.events, name: "tenure_events", columns: "id, stream_id, epoch, version, bucket, events"},
 		{qualified: &db.forget, name: "tenure_forget", columns: "request"},
 		{

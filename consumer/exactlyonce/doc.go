@@ -4,7 +4,7 @@
 //
 //	db, err := exactlyonce.Pgx(ctx, pool) // or SQL, for database/sql
 //	...
-//	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond,
+//	handler := exactlyonce.Events(db, 100, 5*time.Millisecond,
 //		func(ctx context.Context, tx pgx.Tx, events []consumer.Event[Order]) error {
 //			batch := &pgx.Batch{} // One round trip for all events. tx.Exec would need one for each.
 //			for _, event := range events {

@@ -94,7 +94,7 @@ func (d *drain) insert(ctx context.Context, exec execute, id string) error {
 //nolint:ireturn // The test treats both kinds alike.
 func (d *drain) newConsumer() (member, error) {
 	stream := d.stream(map[string][]event{"0": span(0, 0), "1": span(0, 0), "2": span(0, 0), "3": span(0, 0)})
-	handler := d.database.events("effects", 1, func(ctx context.Context, exec execute, events []event) error {
+	handler := d.database.events(1, func(ctx context.Context, exec execute, events []event) error {
 		return d.insert(ctx, exec, events[0].Partition.ID)
 	})
 

@@ -25,8 +25,8 @@ import (
 // to fill. 100 and 5 ms suit most programs. A failed batch is rolled back and split in half until the failing event is
 // isolated. Only that event is retried with backoff, or skipped ([consumer.Options].SkipAfter).
 //
-// name, together with the group and the partition, identifies the record in the database. Keep it stable across
-// deployments: under a new name, the events since the last checkpoint are applied again.
+// The group and the partition identify the record in the database. So groups that share its tables need different
+// names, even if they use different etcd clusters or prefixes.
 //
 // Events need increasing sequence numbers. Gaps are fine, but the missing numbers are recorded as applied, so an event
 // that later arrives with one of them is dropped.
@@ -40,7 +40,7 @@ import (
 //
 // See the package documentation for the rules on transactions and errors.
 func Events[Tx, T any](
-	db *Database[Tx], name string, size int, wait time.Duration,
+	db *Database[Tx], size int, wait time.Duration,
 	apply func(ctx context.Context, tx Tx, events []consumer.Event[T]) error,
 ) consumer.Handler[T] {
 	if db == nil || apply == nil {
@@ -48,7 +48,7 @@ func Events[Tx, T any](
 	}
 
 	open := func(_ context.Context, p *consumer.Partition) (driver.EventLedger[consumer.Event[T]], error) {
-		return newEventLedger(db, name, p, apply), nil
+		return newEventLedger(db, p, apply), nil
 	}
 
 	return consumer.WithLedger(size, wait, open)
@@ -80,7 +80,7 @@ type eventLedger[Tx, T any] struct {
 }
 
 func newEventLedger[Tx, T any](
-	db *Database[Tx], name string, p *consumer.Partition,
+	db *Database[Tx], p *consumer.Partition,
 	apply func(ctx context.Context, tx Tx, events []consumer.Event[T]) error,
 ) *eventLedger[Tx, T] {
 	return &eventLedger[Tx, T]{
@@ -89,7 +89,7 @@ func newEventLedger[Tx, T any](
 		partition:       p,
 		countDuplicates: p.CountDuplicates,
 		lock:            semaphore.NewWeighted(1),
-		key:             recordKey{handler: name, group: p.Group.String(), partition: p.ID},
+		key:             recordKey{group: p.Group.String(), partition: p.ID},
 	}
 }
 
@@ -152,7 +152,7 @@ func (l *eventLedger[Tx, T]) enter(begun *epoch, applied []seqset.Range) {
 	l.applied = applied
 }
 
-// Record implements [driver.EventLedger]. Each handler name has a separate record.
+// Record implements [driver.EventLedger].
 func (l *eventLedger[Tx, T]) Record() driver.Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -160,7 +160,6 @@ func (l *eventLedger[Tx, T]) Record() driver.Record {
 	id := sha256.Sum256([]byte(l.identity))
 	return driver.Record{
 		ID:         hex.EncodeToString(id[:8]),
-		Name:       l.key.handler,
 		Generation: l.key.generation,
 		Applied:    slices.Clone(l.applied),
 	}

@@ -51,7 +51,7 @@ func ExamplePgx() {
 		if err != nil {
 			return err
 		}
-		c, err := consumer.New(etcd, stream, exactlyonce.Events(db, "totals", 100, 5*time.Millisecond, addToTotals), nil)
+		c, err := consumer.New(etcd, stream, exactlyonce.Events(db, 100, 5*time.Millisecond, addToTotals), nil)
 		if err != nil {
 			return err
 		}

@@ -53,7 +53,7 @@ func ExampleEvents() {
 		if err != nil {
 			return err
 		}
-		handler := exactlyonce.Events(db, "balances", 100, 5*time.Millisecond, addToBalances)
+		handler := exactlyonce.Events(db, 100, 5*time.Millisecond, addToBalances)
 		c, err := consumer.New(etcd, payments, handler, &consumer.Options{SkipAfter: 3})
 		if err != nil {
 			return err

@@ -51,7 +51,7 @@ func TestEvents_SkipsEachConstraintViolation(t *testing.T) {
 
 				// Only invalid events may be skipped, and only because of the constraint.
 				var skipped atomic.Int64
-				handler := a.db.events("effects", 100, a.apply).OnSkip(func(_ context.Context, e event, cause error) error {
+				handler := a.db.events(100, a.apply).OnSkip(func(_ context.Context, e event, cause error) error {
 					assert.EqualValues(t, invalid, e.Value)
 					assert.Equal(t, "23514", codeOf(cause))
 					skipped.Add(1)
@@ -80,7 +80,7 @@ func TestEvents_OutageSkipsNoEvent(t *testing.T) {
 		func(_ context.Context, _ string, after tenure.Position) (consumer.Page[int64], error) {
 			return consumer.Page[int64]{Events: span(after.SequenceNumber()+1, length.Load()-1)}, nil
 		})
-	handler := Events(w.openPgx(url), "effects", 1, 0, func(ctx context.Context, tx pgx.Tx, events []event) error {
+	handler := Events(w.openPgx(url), 1, 0, func(ctx context.Context, tx pgx.Tx, events []event) error {
 		calls.Add(1)
 		return copyText(ctx, tx, events)
 	})
@@ -115,7 +115,7 @@ func TestRecord_CoversGapsButNotSkippedEvents(t *testing.T) {
 	const countRanges = `select count(*) from unnest((select range_agg(e) from tenure_events, unnest(events) e))`
 	w := newWorld(t, pgxClient)
 	a := w.start("a")
-	handler := a.db.events("effects", 10, a.apply)
+	handler := a.db.events(10, a.apply)
 
 	// The stream uses only every seventh number.
 	events := span(0, 299)

@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// isPartition is the condition that a row of :stream belongs to the partition in the first three arguments.
-const isPartition = `handler = $1 and consumer_group = $2 and partition = $3`
+// isPartition is the condition that a row of :stream belongs to the partition in the first two arguments.
+const isPartition = `consumer_group = $1 and partition = $2`
 
 // Forget implements [driver.EventLedger].
 func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after int64) error {
@@ -34,16 +34,16 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 	// transactions, and they can then write none of their rows either.
 	unusedEpoch := rand.Int64()
 	endEpochs := statement{
-		sql: l.db.sql(`with ended as (update :stream set epoch = $4 where ` + isPartition + ` returning 1)
+		sql: l.db.sql(`with ended as (update :stream set epoch = $3 where ` + isPartition + ` returning 1)
 		select count(*) from ended`),
-		args: []any{key.handler, key.group, key.partition, unusedEpoch},
+		args: []any{key.group, key.partition, unusedEpoch},
 	}
 	cut := statement{
 		sql: l.db.sql(`with cut as (
-			update :events set epoch = $4, events = events * int8multirange(int8range(null, $5, '(]'))
+			update :events set epoch = $3, events = events * int8multirange(int8range(null, $4, '(]'))
 			where stream_id in (select id from :stream where ` + isPartition + `) returning 1)
 		select count(*) from cut`),
-		args: []any{key.handler, key.group, key.partition, unusedEpoch, after},
+		args: []any{key.group, key.partition, unusedEpoch, after},
 	}
 
 	return l.db.retry(ctx, log, causeOf, func() error {

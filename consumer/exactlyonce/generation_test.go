@@ -213,7 +213,7 @@ func (h *history) tryConsumeUpTo(generation string, last int64) (pauseReason str
 	a := h.start("a")
 	options := balancer.Options{Logger: zap.NewNop(), CheckpointInterval: 100 * time.Millisecond}
 	stream := h.streamOfGeneration(generation, last)
-	_, stop := h.run(h.etcd, stream, a.db.events("effects", 100, a.apply), consumer.Options{Options: options})
+	_, stop := h.run(h.etcd, stream, a.db.events(100, a.apply), consumer.Options{Options: options})
 	defer stop()
 
 	h.await("the consumer has caught up or paused the partition", func() bool {

@@ -66,9 +66,9 @@ type (
 
 // database is a [Database] of any driver.
 type database interface {
-	events(name string, size int, apply applyEvents) consumer.Handler[int64]
+	events(size int, apply applyEvents) consumer.Handler[int64]
 	steps(name string, step applyStep) job.Handler
-	eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[event]
+	eventLedger(p *consumer.Partition, apply applyEvents) driver.EventLedger[event]
 	partLedger(name string, part job.Part, step applyStep) driver.PartLedger
 }
 
@@ -87,16 +87,16 @@ func (d databaseOf[Tx]) step(step applyStep) func(context.Context, Tx, job.Part,
 	}
 }
 
-func (d databaseOf[Tx]) events(name string, size int, apply applyEvents) consumer.Handler[int64] {
-	return Events(d.db, name, size, time.Millisecond, d.apply(apply))
+func (d databaseOf[Tx]) events(size int, apply applyEvents) consumer.Handler[int64] {
+	return Events(d.db, size, time.Millisecond, d.apply(apply))
 }
 
 func (d databaseOf[Tx]) steps(name string, step applyStep) job.Handler {
 	return Steps(d.db, name, d.step(step))
 }
 
-func (d databaseOf[Tx]) eventLedger(name string, p *consumer.Partition, apply applyEvents) driver.EventLedger[event] {
-	return newEventLedger(d.db, name, p, d.apply(apply))
+func (d databaseOf[Tx]) eventLedger(p *consumer.Partition, apply applyEvents) driver.EventLedger[event] {
+	return newEventLedger(d.db, p, d.apply(apply))
 }
 
 //nolint:ireturn // The type depends on the driver.
@@ -203,17 +203,17 @@ func fillPool[Tx any](w *world, pool driverPool[Tx]) {
 	w.onPoolFilled()
 }
 
-// pgxLedger returns a ledger of partition 0 whose function gets the driver's own transaction.
+// pgxLedger returns a ledger whose function gets the driver's own transaction.
 func (w *world) pgxLedger(
-	db *Database[pgx.Tx], name string, apply func(context.Context, pgx.Tx, []event) error,
+	db *Database[pgx.Tx], partition string, apply func(context.Context, pgx.Tx, []event) error,
 ) *eventLedger[pgx.Tx, int64] {
-	return newEventLedger(db, name, w.partition("0"), apply)
+	return newEventLedger(db, w.partition(partition), apply)
 }
 
 // applyWith applies event 0 with a function that gets the driver's own transaction.
-func applyWith[Tx any](w *world, db *Database[Tx], name string, f func(context.Context, Tx) error) error {
+func applyWith[Tx any](w *world, db *Database[Tx], partition string, f func(context.Context, Tx) error) error {
 	apply := func(ctx context.Context, tx Tx, _ []event) error { return f(ctx, tx) }
-	return newEventLedger(db, name, w.partition("0"), apply).Apply(w.t.Context(), span(0, 0))
+	return newEventLedger(db, w.partition(partition), apply).Apply(w.t.Context(), span(0, 0))
 }
 
 // stepWith takes the only step of a part with a function that gets the driver's own transaction.

@@ -73,7 +73,7 @@ func (p *process) alsoOwn(partition string) *process {
 // use replaces the process's ledger with a new one, for a partition and a function.
 func (p *process) use(partition string, apply applyEvents) {
 	p.world.t.Helper()
-	p.ledger = p.db.eventLedger("effects", p.world.partition(partition), apply)
+	p.ledger = p.db.eventLedger(p.world.partition(partition), apply)
 
 	ledger, ok := p.ledger.(interface{ observeDuplicates(sum *atomic.Int64) })
 	require.True(p.world.t, ok)

@@ -78,7 +78,7 @@ func TestApply_ConnIsNeverOutsideTransaction(t *testing.T) {
 	t.Run("the record is locked", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t, pgxClient, "lock_timeout = '200ms'")
-		ledger := w.pgxLedger(w.openPgx(w.url()), "effects", copyText)
+		ledger := w.pgxLedger(w.openPgx(w.url()), "0", copyText)
 		require.NoError(t, ledger.Apply(t.Context(), span(0, 0)))
 
 		// The table is locked, as by VACUUM FULL. The next call's first try times out, so its retry begins a takeover.
@@ -100,7 +100,7 @@ func TestApply_ConnIsNeverOutsideTransaction(t *testing.T) {
 	t.Run("the record is missing", func(t *testing.T) {
 		t.Parallel()
 		w := newWorld(t, pgxClient)
-		ledger := w.pgxLedger(w.openPgx(w.url()), "effects", copyText)
+		ledger := w.pgxLedger(w.openPgx(w.url()), "0", copyText)
 		require.NoError(t, ledger.Apply(t.Context(), span(0, 0)))
 
 		// Without the tables, every call fails, and has no effect.
@@ -117,7 +117,7 @@ func TestApply_UnreadResultsCount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, pgxClient)
 
-	err := applyWith(w, w.openPgx(w.url()), "effects", leaveBatchOpen(nil))
+	err := applyWith(w, w.openPgx(w.url()), "0", leaveBatchOpen(nil))
 	require.ErrorIs(t, err, errUnread)
 	requireClass(t, retry.Counted, err)
 	w.requireEffects(0)
@@ -140,7 +140,7 @@ func TestApply_UnreadResultsKeepClass(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, pgxClient)
 
-	err := applyWith(w, w.openPgx(w.url()), "effects", leaveBatchOpen(tenure.Permanent(errOwn)))
+	err := applyWith(w, w.openPgx(w.url()), "0", leaveBatchOpen(tenure.Permanent(errOwn)))
 	require.ErrorIs(t, err, errUnread)
 	requireClass(t, retry.Permanent, err)
 }

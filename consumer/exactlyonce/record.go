@@ -14,14 +14,14 @@ import (
 )
 
 // recordKey identifies the record of a partition's events.
-type recordKey struct{ handler, group, partition, generation string }
+type recordKey struct{ group, partition, generation string }
 
-func (k recordKey) args() []any { return []any{k.handler, k.group, k.partition, k.generation} }
+func (k recordKey) args() []any { return []any{k.group, k.partition, k.generation} }
 
 // lockOfPartition returns the key of the advisory lock. All generations of a partition share it, because a new owner
 // may have to terminate a transaction before it can find out which generations exist.
 func (db *Database[Tx]) lockOfPartition(key recordKey) int64 {
-	return lockOf(db.stream, key.handler, key.group, key.partition)
+	return lockOf(db.stream, key.group, key.partition)
 }
 
 // epoch is the right to write a record. It ends when another epoch begins, in any process.
@@ -73,22 +73,22 @@ const storage = `format('pg_postmaster_start_time() = timestamptz %L and concat(
 	to_char(pg_postmaster_start_time() at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS.US+00'),
 	concat(pg_relation_filepath(tableoid)))`
 
-// chooseRecord is the statement that gives a record the epoch $5, and returns its ID and generation. $4 is the
-// generation that was asked for, and $6 allows a rename.
+// chooseRecord is the statement that gives a record the epoch $4, and returns its ID and generation. $3 is the
+// generation that was asked for, and $5 allows a rename.
 //
 // No record without a generation is created while the partition has another. So if it is the newest, it is the only
 // one.
 const chooseRecord = `with newest as (
 		select id, generation from :stream where ` + isPartition + ` order by id desc limit 1
 	), renamed as (
-		update :stream set generation = $4, epoch = $5
-		where $6 and id = (select id from newest where generation = '')
+		update :stream set generation = $3, epoch = $4
+		where $5 and id = (select id from newest where generation = '')
 		returning id, generation
 	), taken as (
-		insert into :stream (handler, consumer_group, partition, generation, epoch)
-		select $1, $2, $3, coalesce(nullif($4, ''), (select generation from newest), ''), $5
+		insert into :stream (consumer_group, partition, generation, epoch)
+		select $1, $2, coalesce(nullif($3, ''), (select generation from newest), ''), $4
 		where not exists (select from renamed)
-		on conflict (handler, consumer_group, partition, generation) do update set epoch = excluded.epoch
+		on conflict (consumer_group, partition, generation) do update set epoch = excluded.epoch
 		returning id, generation
 	)
 	select id, generation from renamed union all select id, generation from taken`
@@ -117,7 +117,7 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 		inspect := statement{
 			sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
 			from (select count(*) from :events where false) locked, pg_advisory_xact_lock($1) alone, :identity i`),
-			args: []any{lockOf(db.stream, "takeover", key.handler, key.group, key.partition)},
+			args: []any{lockOf(db.stream, "takeover", key.group, key.partition)},
 		}
 
 		err := conn.row(ctx, inspect, &begun.identity, &isDurable)

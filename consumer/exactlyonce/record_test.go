@@ -7,31 +7,38 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
 )
 
-// Two handlers of the same group each apply all events, once.
-func TestRecord_IsSeparateForEachName(t *testing.T) {
+// Two groups of the same stream each apply all events, once.
+func TestRecord_IsSeparateForEachGroup(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		a := w.start("a")
 
 		received := 0
-		handleAs := func(name string) error {
-			ledger := a.db.eventLedger(name, w.partition("0"), func(_ context.Context, _ execute, events []event) error {
+		handleAs := func(group tenure.Group) error {
+			p := w.partition("0")
+			p.Group = group
+
+			ledger := a.db.eventLedger(p, func(_ context.Context, _ execute, events []event) error {
 				received += len(events)
 				return nil
 			})
 			return ledger.Apply(t.Context(), span(0, 1))
 		}
 
-		// The handler "effects" has applied two events. One with another name still receives them.
+		// One group has applied two events. The other still receives them.
+		other := w.group
+		other.ConsumerGroup = "count"
 		require.NoError(t, a.handle(0, 1))
-		require.NoError(t, handleAs("count"))
+		require.NoError(t, handleAs(other))
 		require.Equal(t, 2, received)
 
-		// Neither name receives them again.
-		require.NoError(t, handleAs("count"))
-		require.NoError(t, handleAs("effects"))
+		// Neither receives them again.
+		require.NoError(t, handleAs(other))
+		require.NoError(t, handleAs(w.group))
 		require.Equal(t, 2, received)
 		w.requireEffects(2)
 	})

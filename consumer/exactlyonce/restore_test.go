@@ -172,10 +172,9 @@ func TestVerify_EmptyRecordDetectsReplacedTables(t *testing.T) {
 		w := newWorld(t, c)
 
 		// An idle partition has started with new tables.
-		ledger := w.open().eventLedger("orders", w.partition("0"), nil)
+		ledger := w.open().eventLedger(w.partition("0"), nil)
 		require.NoError(t, ledger.Resume(t.Context(), "", true))
 		require.NoError(t, ledger.Verify(t.Context()))
-		require.Equal(t, "orders", ledger.Record().Name)
 
 		// A restore replaces them with tables of another identity.
 		w.exec(`truncate tenure_stream, tenure_events; update tenure_identity set id = gen_random_uuid()`)
@@ -183,32 +182,24 @@ func TestVerify_EmptyRecordDetectsReplacedTables(t *testing.T) {
 	})
 }
 
-// A renamed handler has an empty record, which must not be mistaken for one that has lost its events.
-func TestRecord_IdentityDependsOnName(t *testing.T) {
-	t.Parallel()
-	a := newWorld(t, pgxClient).start("a")
-
-	require.NotEqual(t, a.recordIdentity("effects"), a.recordIdentity("renamed"))
-}
-
 // The identity tells a restored record, which may have lost events, from one in new tables.
 func TestRecord_IdentitySurvivesRestoreButNotNewTables(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, pgxClient)
 	a := w.start("a")
-	original := a.recordIdentity("effects")
+	original := a.recordIdentity()
 	restore := w.dump()
 	a.claim("")
 
 	// The tables get a new identity, as when they are recreated. A ledger that knows the old one fails.
 	w.exec(`truncate tenure_identity`)
 	w.exec(Schema)
-	require.NotEqual(t, original, a.recordIdentity("effects"))
+	require.NotEqual(t, original, a.recordIdentity())
 	require.ErrorIs(t, a.handle(0, 0), driver.ErrLedgerChanged)
 
 	// The backup brings the old one back.
 	restore()
-	require.Equal(t, original, a.recordIdentity("effects"))
+	require.Equal(t, original, a.recordIdentity())
 }
 
 // In the middle of a restore that is not one transaction, the tables may be empty. The consumer waits for their rows.
@@ -229,7 +220,7 @@ func TestRestore_ConsumerReappliesLostEvents(t *testing.T) {
 		w := newWorld(t, c)
 		a := w.start("a")
 		stream := &growingStream{world: w}
-		w.run(w.startEtcd(), stream.open(), a.db.events("effects", 5, a.apply), consumer.Options{
+		w.run(w.startEtcd(), stream.open(), a.db.events(5, a.apply), consumer.Options{
 			Options:     balancer.Options{Logger: zap.NewNop(), CheckpointInterval: 200 * time.Millisecond},
 			Concurrency: 4,
 		})
@@ -261,7 +252,7 @@ func TestResume_BackupPredatesGeneration(t *testing.T) {
 	w := newWorld(t, pgxClient)
 	a := w.start("a")
 	etcd := w.startEtcd()
-	handler := a.db.events("effects", 5, a.apply)
+	handler := a.db.events(5, a.apply)
 
 	// The backup has the record of the first stream. Its effects are removed, so that only the later ones are counted.
 	w.consume(etcd, w.streamOfGeneration("first", 9), handler, consumer.Options{}, 10)
@@ -403,13 +394,13 @@ func (p *process) pgxLedger() *eventLedger[pgx.Tx, int64] {
 	return ledger
 }
 
-// recordIdentity takes over the record of a handler name with a new ledger, and returns what identifies that record.
-func (p *process) recordIdentity(name string) string {
+// recordIdentity takes over the record with a new ledger, and returns what identifies that record.
+func (p *process) recordIdentity() string {
 	p.world.t.Helper()
-	ledger := p.db.eventLedger(name, p.world.partition("0"), p.apply)
+	ledger := p.db.eventLedger(p.world.partition("0"), p.apply)
 	require.NoError(p.world.t, ledger.Resume(p.world.t.Context(), "", true))
 
-	return ledger.Record().ID + ledger.Record().Name
+	return ledger.Record().ID
 }
 
 // growingStream has three partitions. Event n of partition p has the value 1000 * p + n.

@@ -18,16 +18,15 @@ do $tenure$ begin
 		id uuid not null default gen_random_uuid());
 	insert into tenure_identity default values on conflict do nothing;
 
-	-- A partition of a stream, for one handler. Deleting its row deletes its events from the record, so
+	-- A partition of a stream, for one group. Deleting its row deletes its events from the record, so
 	-- they are applied again.
 	create table if not exists tenure_stream (
 		id bigint generated always as identity primary key,
-		handler text not null,        -- the name passed to exactlyonce.Events
 		consumer_group text not null, -- such as ns.servicebus.windows.net/orders/billing
 		partition text not null,
 		generation text not null,     -- distinguishes a recreated stream from an earlier one of the same name
 		epoch bigint not null,        -- the epoch that may record events: a random number, replaced by each new owner
-		unique (handler, consumer_group, partition, generation));
+		unique (consumer_group, partition, generation));
 
 	-- The sequence numbers of a stream's applied events are the union of all its rows. Concurrent calls
 	-- write different rows.

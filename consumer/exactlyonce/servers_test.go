@@ -108,7 +108,7 @@ func TestApply_MigrationAddsColumn(t *testing.T) {
 func TestApply_MigrationChangesTypeOfCopiedColumn(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, pgxClient)
-	ledger := w.pgxLedger(w.openPgx(w.url()), "effects", func(ctx context.Context, tx pgx.Tx, events []event) error {
+	ledger := w.pgxLedger(w.openPgx(w.url()), "0", func(ctx context.Context, tx pgx.Tx, events []event) error {
 		rows := pgx.CopyFromRows([][]any{{events[0].Value}})
 		_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, rows)
 		return err

@@ -83,7 +83,7 @@ func TestTakeOver_TerminatesPausedCopy(t *testing.T) {
 
 	// The former owner is paused while it produces a row of its COPY.
 	inCopy := w.newBreakpoint()
-	former := w.pgxLedger(w.openPgx(w.url()), "effects", func(ctx context.Context, tx pgx.Tx, events []event) error {
+	former := w.pgxLedger(w.openPgx(w.url()), "0", func(ctx context.Context, tx pgx.Tx, events []event) error {
 		rows := pgx.CopyFromSlice(len(events), func(i int) ([]any, error) {
 			inCopy.pause()
 			return []any{events[i].Value}, nil
@@ -150,7 +150,7 @@ func TestTakeOver_TerminatesOwnLostTransaction(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		insert, calls := w.insertLosingFirstConnection()
-		ledger := w.open().eventLedger("effects", w.partition("0"),
+		ledger := w.open().eventLedger(w.partition("0"),
 			func(ctx context.Context, exec execute, _ []event) error { return insert(ctx, exec) })
 
 		require.NoError(t, ledger.Apply(timeoutContext(t), span(0, 1)))
@@ -339,7 +339,7 @@ func TestTakeOver_WaitsForOtherPrograms(t *testing.T) {
 
 	// An operator has locked the record, so the takeover gives up.
 	operator := w.inTransaction(`select from tenure_events for update`)
-	next := w.pgxLedger(w.openPgx(w.url()), "effects", insertBatch)
+	next := w.pgxLedger(w.openPgx(w.url()), "0", insertBatch)
 	require.ErrorContains(t, next.beginEpoch(t.Context()), "another transaction locks the record")
 
 	// The operator's transaction is intact. After it, the next call takes over.
@@ -409,7 +409,7 @@ func TestTakeOver_OtherUserNeedsSignalRole(t *testing.T) {
 			grant usage on sequence effects_id_seq to ` + role)
 	}
 	former := w.startAt("former", w.urlAs(formerRole))
-	next := w.pgxLedger(w.openPgx(w.urlAs(nextRole)), "effects", insertBatch)
+	next := w.pgxLedger(w.openPgx(w.urlAs(nextRole)), "0", insertBatch)
 
 	// The former owner is paused. The takeover fails with a transient error that names the remedy.
 	resume := former.pauseBeforeCommit(0)

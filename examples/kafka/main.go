@@ -77,7 +77,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 
-	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond, insert)
+	handler := exactlyonce.Events(db, 100, 5*time.Millisecond, insert)
 	c, err := consumer.New(etcd, topic, handler, &consumer.Options{
 		Options:     balancer.Options{Check: pool.Ping},
 		Concurrency: 16, // Records with the same key stay in order.

@@ -67,7 +67,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond, insert)
+	handler := exactlyonce.Events(db, 100, 5*time.Millisecond, insert)
 	check := func(ctx context.Context) error { return errors.Join(pool.Ping(ctx), hub.Ping(ctx)) }
 	c, err := consumer.New(etcd, hub, handler, &consumer.Options{
 		Options:     balancer.Options{Check: check},

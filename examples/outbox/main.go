@@ -79,7 +79,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	handler := exactlyonce.Events(db, "deliveries", 100, 5*time.Millisecond, deliver)
+	handler := exactlyonce.Events(db, 100, 5*time.Millisecond, deliver)
 
 	c, err := consumer.New(etcd, newOutbox(pool), handler, &consumer.Options{
 		Options: balancer.Options{Check: pool.Ping},

@@ -39,7 +39,7 @@ func (p program) apply(
 	if err != nil {
 		return err
 	}
-	return p.run(ctx, exactlyonce.Events(db, "effects", p.batch, batchWait,
+	return p.run(ctx, exactlyonce.Events(db, p.batch, batchWait,
 		func(ctx context.Context, tx pgx.Tx, events []eventhubs.Event) error {
 			for i := range events {
 				if err := apply(ctx, tx, events[i].Value); err != nil {

@@ -103,7 +103,7 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration) []candidate
 	recorded := func(t *testing.T) measures {
 		var applied atomic.Int64
 		started := make(chan struct{})
-		handler := exactlyonce.Events(db, "effects", 1, 0,
+		handler := exactlyonce.Events(db, 1, 0,
 			func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
 				if applied.Add(1) == 1 {
 					close(started)
@@ -161,7 +161,7 @@ func batchesExactlyOnce(t *testing.T, turn time.Duration) []candidate {
 			result := make(chan measures, 1)
 			report := sync.OnceFunc(func() { result <- measures{rate: float64(applied) / time.Since(began).Seconds()} })
 
-			handler := exactlyonce.Events(db, "effects", 100, 5*time.Millisecond,
+			handler := exactlyonce.Events(db, 100, 5*time.Millisecond,
 				func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
 					err := apply(ctx, tx, events)
 					if began.IsZero() {

@@ -51,7 +51,7 @@ func transactEvents(
 	t *testing.T, db *exactlyonce.Database[pgx.Tx], apply func(context.Context, pgx.Tx) error,
 ) func(context.Context) error {
 	t.Helper()
-	handler := exactlyonce.Events(db, "effects", 1, 0,
+	handler := exactlyonce.Events(db, 1, 0,
 		func(ctx context.Context, tx pgx.Tx, _ []consumer.Event[int64]) error { return apply(ctx, tx) })
 	source := consumer.Source{Group: groupOf("events"), Partitions: balancer.Fixed("0")}
 

@@ -155,7 +155,7 @@ func consumeWith[Tx any](
 	if err != nil {
 		return err
 	}
-	events := exactlyonce.Events(db, "effects", 10, 5*time.Millisecond,
+	events := exactlyonce.Events(db, 10, 5*time.Millisecond,
 		func(ctx context.Context, tx Tx, events []eventhubs.Event) error { return apply(ctx, in(tx), events) })
 	c, err := consumer.New(etcd, hub, events, &consumer.Options{Options: member, Concurrency: 8, SkipAfter: 1})
 	if err != nil {

@@ -93,10 +93,6 @@ type Record struct {
 	// those that were applied elsewhere in the meantime.
 	ID string
 
-	// Name distinguishes several records of a partition in one destination. A new name is treated like a new ID, except
-	// that no events are redelivered if a former name comes back: their effects are already in the destination.
-	Name string
-
 	// Generation is the stream generation of the events.
 	Generation string
 

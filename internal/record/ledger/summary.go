@@ -19,8 +19,8 @@ import (
 
 // Summary summarizes a ledger's record at the time of a checkpoint.
 type Summary struct {
-	// Record identifies the destination, Name the record within it, and Generation the stream generation of its events.
-	Record, Name, Generation string
+	// Record identifies the destination, and Generation the stream generation of its events.
+	Record, Generation string
 
 	Applied []Segment
 
@@ -60,10 +60,6 @@ func (s Summary) Encode() string {
 		if len(numbers) > 0 {
 			fields = append(fields, string(text[:len(text)-1]))
 		}
-	}
-
-	if s.Name != "" {
-		fields = append(fields, "name="+url.QueryEscape(s.Name))
 	}
 
 	if s.Generation != "" {
@@ -152,7 +148,6 @@ func decodeOne(text string) (s Summary, ok bool) {
 	}
 
 	s.Record = unescaped("record")
-	s.Name = unescaped("name")
 	s.Generation = unescaped("stream")
 
 	last := int64(-1)
@@ -190,7 +185,7 @@ func decodeOne(text string) (s Summary, ok bool) {
 // AfterRecreation returns the summary for a stream that was recreated. It keeps the destinations, but none of the
 // events.
 func (s Summary) AfterRecreation() Summary {
-	next := Summary{Record: s.Record, Name: s.Name, Rewound: s.Rewound, Missing: s.Missing, Recreated: true}
+	next := Summary{Record: s.Record, Rewound: s.Rewound, Missing: s.Missing, Recreated: true}
 	for _, former := range s.Former {
 		next.Former = append(next.Former, Summary{Record: former.Record})
 	}
@@ -204,13 +199,8 @@ const MaxFormer = 3
 // Expect returns the summaries whose events a record must contain: its own, and those of the destinations that replaced
 // it in the meantime. It returns none if the record is unknown. former is Former for the record's next summaries.
 //
-// A record is never expected to contain the events of an earlier destination, whose effects may have been copied, or of
-// another name, whose effects are in the same destination.
-func (s Summary) Expect(record, name string) (expected, former []Summary) {
-	if name != s.Name {
-		return nil, nil
-	}
-
+// A record is never expected to contain the events of an earlier destination, whose effects may have been copied.
+func (s Summary) Expect(record string) (expected, former []Summary) {
 	all := append([]Summary{{Record: s.Record, Applied: s.Applied}}, s.Former...)
 	if i := slices.IndexFunc(all, func(other Summary) bool { return other.Record == record }); i >= 0 {
 		return all[:i+1], all[i+1:]

@@ -12,10 +12,10 @@ import (
 
 func TestSummary_Encoding(t *testing.T) {
 	t.Parallel()
-	const text = "record=a+b name=c%7Cd stream=12%3A00 applied=0,42,0,1,958,3 gap=1000,1010 rewound=1777777777 " +
+	const text = "record=a+b%7Cc stream=12%3A00 applied=0,42,0,1,958,3 gap=1000,1010 rewound=1777777777 " +
 		"missing=1777777000 | record=e applied=0,5,0"
 	want := Summary{
-		Record: "a b", Name: "c|d", Generation: "12:00", LastEvent: 1000, At: 1010,
+		Record: "a b|c", Generation: "12:00", LastEvent: 1000, At: 1010,
 		Applied: []Segment{{seqset.Range{From: 0, To: 41}, 0}, {seqset.Range{From: 43, To: 1000}, 3}},
 		Rewound: time.Unix(1777777777, 0), Missing: time.Unix(1777777000, 0),
 		Former: []Summary{{Record: "e", Applied: []Segment{{seqset.Range{From: 0, To: 4}, 0}}}},
