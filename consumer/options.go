@@ -55,10 +55,11 @@ type Options struct {
 
 	// CheckpointCount is the maximum number of events that a partition may process beyond its stored checkpoint, and so
 	// bounds how many a crash repeats. It also caps the batch size, and concurrent batches share a quarter of it.
-	// Defaults to the largest of 1,000, the batch size, and (if Concurrency is above 1) 4 × Concurrency × the batch
+	// Defaults to the largest of 10,000, the batch size, and (if Concurrency is above 1) 4 × Concurrency × the batch
 	// size. For a [Loop], only the acknowledged events before the oldest unacknowledged one count.
 	//
 	// A partition that handles well under this many events per CheckpointInterval writes only the periodic checkpoints.
+	// So by default, a crash repeats up to 5 s of its events, as with Kafka's automatic commits.
 	CheckpointCount int
 
 	// ReadAhead is the maximum number of events to request from a partition at a time. Up to twice as many are
@@ -113,7 +114,7 @@ func (o *Options) withDefaults(batchSize int, problems *validate.Problems) Optio
 		inCalls = n * min(batchSize, math.MaxInt/4/n)
 	}
 
-	filled.CheckpointCount = cmp.Or(filled.CheckpointCount, max(1000, batchSize, 4*inCalls))
+	filled.CheckpointCount = cmp.Or(filled.CheckpointCount, max(defaults.CheckpointCount, batchSize, 4*inCalls))
 	filled.ReadAhead = cmp.Or(filled.ReadAhead, max(1000, batchSize, filled.Concurrency, min(2*inCalls, readAheadCap)))
 	filled.BufferBytes = cmp.Or(filled.BufferBytes, 64<<20)
 	filled.CheckpointInterval = cmp.Or(filled.CheckpointInterval, defaults.CheckpointInterval)

@@ -9,3 +9,6 @@ const (
 	CheckpointInterval = 5 * time.Second
 	DrainTimeout       = 25 * time.Second
 )
+
+// CheckpointCount is the lowest default for the number of events after which a consumer writes a checkpoint.
+const CheckpointCount = 10_000

@@ -9,9 +9,9 @@ import (
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
-// maxBatch is how many events of a partition are prefetched and printed at a time. The pipe's reader must read each
+// maxBatch is how many events of a partition are printed at a time. The pipe's reader must read each
 // batch before the next one is printed, and that round trip has a fixed cost even for a small batch.
-const maxBatch = 2000
+const maxBatch = 1000
 
 // newPrinter returns a consumer that prints the events of a stream.
 func newPrinter[T any](
@@ -29,7 +29,7 @@ func newPrinter[T any](
 	}
 
 	options := config.Options
-	options.ReadAhead = maxBatch
+	options.ReadAhead = 2 * maxBatch
 	options.Store = config.Store
 	options.Driver = &driver.Config{Command: commandName, BatchLimit: sizes.of}
 	handler := consumer.Batch(min(maxBatch, options.CheckpointCount), 0, handle)
