@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -159,7 +160,14 @@ func (s *groupScope) reset(f resetFlags, ids []string, to consume.Target) error 
 		targets[i].PartitionRecords = since.RecordsAfter(c)
 	}
 
-	return s.rewrite(rewrite{rewriteFlags: f.rewriteFlags, since: since, targets: targets, supplyOffset: f.supplyOffset})
+	r := rewrite{rewriteFlags: f.rewriteFlags, since: since, targets: targets, supplyOffset: f.supplyOffset}
+
+	// A reset keeps the ledger's summary. If that lacked the owner's last events, a restore could lose them unnoticed.
+	if slices.ContainsFunc(targets, func(t target) bool { return t.Checkpoint.State.Ledger != "" }) {
+		r.derive = f.checkpointFor
+	}
+
+	return s.rewrite(r)
 }
 
 // checkSource returns an error if a position needs --source, and that is missing.

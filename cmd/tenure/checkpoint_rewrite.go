@@ -38,7 +38,8 @@ with its own position. Pause them first (tenure partition pause), or add --force
 ownership and change the checkpoint in one transaction. The owner notices immediately and stops its
 handler, and the next owner starts at the new checkpoint. If that is another member, the old and new
 handlers may overlap briefly. --force does not work for Event Hubs SDK processors, which would
-continue from their own position. Stop them instead.
+continue from their own position. Stop them instead. If an owner stores a checkpoint while the
+command runs, the printed line can be older than that, and an undo then repeats a few events.
 
 --dry-run shows the changes without making them, and fails if they would be refused. It never
 disconnects a reader, even with --force. If that prevents it from resolving a position, it says so.
@@ -50,6 +51,10 @@ type rewriteFlags struct{ force, dryRun, noOffset bool }
 
 func (f *rewriteFlags) define(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.force, "force", false, "also change owned partitions, taking them from their owners")
+	f.defineDryRun(flags)
+}
+
+func (f *rewriteFlags) defineDryRun(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the changes without making them")
 }
 
@@ -69,6 +74,10 @@ type rewrite struct {
 	since   *groups.Snapshot
 	targets []target
 	ops     []clientv3.Op // are applied with the first change
+
+	// derive computes a target again, if the owner that --force displaces has stored another checkpoint. It is nil if the
+	// targets take nothing from the old checkpoints. Those are then overwritten, however busy their owners are.
+	derive func(since *groups.Snapshot, outdated target) (tenure.Checkpoint, error)
 
 	// supplyOffset returns the advice for a new checkpoint that lacks its offset.
 	supplyOffset func(next tenure.Checkpoint) advice.Advice
@@ -204,9 +213,9 @@ func explainRewrite(err error, onlyClients bool) error {
 			"processors, which would continue from their own positions. Stop them first.")}
 	case isOwned:
 		ids := lists.Map(owned.Ownerships, func(o tenure.Ownership) string { return o.PartitionID })
-		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Run(
+		return &problem.Error{What: "nothing was changed", Err: err, Do: pauseFirst(
 			"Take them from their owners with --force, or pause them first (an Event Hubs SDK client must be stopped):",
-			"tenure partition pause", slices.Insert(ids, 0, owned.Ownerships[0].Group.String())...)}
+			owned.Ownerships[0].Group, ids...)}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
 			Do: advice.Text("Keep the lines that it has printed, which undo its changes. Review the checkpoints and run " +
@@ -256,21 +265,9 @@ func (s *groupScope) applyPlan(r rewrite, p plan) error {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 
-	// The time limit starts only now, because the reader of standard output may have been slow.
-	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
-	defer cancel()
-
-	next := lists.Map(changes, func(c change) groups.PartitionRecords { return c.next.PartitionRecords })
-	err := s.store.RewriteRecords(bounded, r.since, next, &groups.RewriteOptions{
-		TakeAway: r.force, Ops: r.ops, Overtaken: s.printOvertaken(r.since),
-		Progress: func(n int) {
-			if n < len(changes) {
-				s.notef("%d of %d checkpoints changed", n, len(changes))
-			}
-		},
-	})
-	if err != nil {
-		return explainRewrite(err, r.force)
+	r.targets = lists.Map(changes, func(c change) target { return c.next })
+	if err := s.write(r); err != nil {
+		return err
 	}
 
 	s.notef("%s set, %d deleted, %d unchanged", screen.Count(len(p.with(actionSet)), "checkpoint", "checkpoints"),
@@ -281,6 +278,98 @@ func (s *groupScope) applyPlan(r rewrite, p plan) error {
 	}
 
 	return nil
+}
+
+// maxRaces is how often in a row a rewrite may lose against the checkpoints of owners.
+const maxRaces = 20
+
+// write stores the targets of a rewrite, whose old records are printed.
+func (s *groupScope) write(r rewrite) error {
+	total := len(r.targets)
+	races := 0
+
+	isWritten := make(map[string]bool)
+	progress := func(written []groups.PartitionRecords) {
+		for _, records := range written {
+			isWritten[records.Checkpoint.PartitionID] = true
+		}
+
+		races = 0
+		if len(isWritten) < total {
+			s.notef("%d of %d checkpoints changed", len(isWritten), total)
+		}
+	}
+
+	for {
+		err := s.writeOnce(r, progress)
+		hasLostRace := errors.Is(err, tenure.ErrCheckpointConflict) && !errors.Is(err, tenure.ErrOutcomeUnknown)
+		if !hasLostRace || r.derive == nil || !r.force {
+			return explainRewrite(err, r.force)
+		}
+
+		r.targets = lists.Filter(r.targets, func(t target) bool { return !isWritten[t.Checkpoint.PartitionID] })
+		if races++; races == maxRaces {
+			ids := lists.Map(r.targets, func(t target) string { return t.Checkpoint.PartitionID })
+			return &problem.Error{What: "the owners store checkpoints faster than the command can change them", Err: err,
+				Do: pauseFirst("Pause these partitions, run the command again for them, and resume them:", s.group, ids...)}
+		}
+
+		if err := s.deriveAgain(&r); err != nil {
+			return err
+		}
+	}
+}
+
+// writeOnce stores the targets of a rewrite, up to the first transaction that fails.
+func (s *groupScope) writeOnce(r rewrite, progress func([]groups.PartitionRecords)) error {
+	// The time limit starts only now, because the reader of standard output may have been slow.
+	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
+	defer cancel()
+
+	next := lists.Map(r.targets, func(t target) groups.PartitionRecords { return t.PartitionRecords })
+	options := &groups.RewriteOptions{TakeAway: r.force, Overwrite: r.derive == nil, Ops: r.ops, Progress: progress}
+
+	return s.store.RewriteRecords(bounded, r.since, next, options)
+}
+
+// deriveAgain updates a rewrite from a new snapshot, and prints the records that have changed.
+func (s *groupScope) deriveAgain(r *rewrite) error {
+	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
+	defer cancel()
+
+	now, err := s.store.Read(bounded, s.group)
+	if err != nil {
+		return err
+	}
+
+	var changed []groups.PartitionRecords
+	for i, t := range r.targets {
+		id := t.Checkpoint.PartitionID
+		before, after := r.since.RecordsOf(id), now.RecordsOf(id)
+
+		// The operator's numbers would mean other events.
+		if before.Checkpoint.Position.Generation() != after.Checkpoint.Position.Generation() {
+			return explainRewrite(fmt.Errorf("%w: partition %q has another generation", tenure.ErrCheckpointConflict, id), true)
+		}
+
+		c, err := r.derive(now, t)
+		if err != nil {
+			return err
+		}
+
+		r.targets[i].PartitionRecords = now.RecordsAfter(c)
+		if !sameRecords(before, after) {
+			changed = append(changed, after)
+		}
+	}
+
+	r.since = now
+	return cmp.Or(transfer.WriteCorrections(s.stdout, changed), r.refusalOf(lists.Map(r.targets, r.changeTo)))
+}
+
+// pauseFirst advises to pause partitions.
+func pauseFirst(text string, group tenure.Group, ids ...string) advice.Advice {
+	return advice.Run(text, "tenure partition pause", slices.Insert(ids, 0, group.String())...)
 }
 
 // printRecords prints the records of partitions to standard output, in the format of an export.
@@ -322,20 +411,6 @@ func (s *groupScope) noteCorrupt(since *groups.Snapshot, ids []string) error {
 	}
 
 	return err
-}
-
-// printOvertaken returns a function that corrects the line of a partition whose owner has stored another checkpoint
-// after the snapshot.
-func (s *groupScope) printOvertaken(since *groups.Snapshot) func(tenure.Checkpoint) {
-	return func(replaced tenure.Checkpoint) {
-		records := since.RecordsOf(replaced.PartitionID)
-		records.Checkpoint = replaced
-
-		// It is too late to fail, because the change is made.
-		if err := transfer.WriteCorrection(s.stdout, records); err != nil {
-			s.notef("%v; partition %s was at %s", err, replaced.PartitionID, inspect.FormatPosition(replaced.Position))
-		}
-	}
 }
 
 // adviseImport prints how to undo a command that has printed its records.

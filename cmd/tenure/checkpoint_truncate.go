@@ -24,7 +24,8 @@ forget that they have applied later numbers. If the number is too high, new even
 is too low, old ones are applied twice. Look it up in the backup: the number in the pause's reason
 can be too high, because it may include new events. See docs/positions.md.
 
-Without --force, the partition must have no owner. Afterwards, run "tenure partition resume".
+The partition must have no owner, which could still apply the lost events in its buffer. So pause it
+first, unless its consumer has. Afterwards, run "tenure partition resume".
 The checkpoint loses its offset if it moves. Unless consumers are running or have paused the
 partition, confirm that with --no-offset.
 ` + undoHelp
@@ -49,7 +50,7 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 		},
 	}
 
-	f.define(command.Flags())
+	f.defineDryRun(command.Flags())
 	f.defineNoOffset(command.Flags())
 	command.Flags().Int64Var(&last, "after", 0, "sequence `number` of the last event that has survived")
 	return a.takes(command, groupArgument(), partitionArgument())
@@ -78,6 +79,11 @@ func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) erro
 	}
 
 	err = s.rewrite(rewrite{rewriteFlags: f, since: since, targets: targetsOf(since, next), supplyOffset: supplyOffset})
+	if _, isMember := since.Members[since.Ownerships[partition].OwnerID]; isMember && errors.Is(err, groups.ErrOwned) {
+		return &problem.Error{What: "nothing was changed", Err: groups.ErrOwned,
+			Do: pauseFirst("Pause it first, which waits until its owner has stopped:", since.Group, partition)}
+	}
+
 	if err == nil && since.Controls.Has(partition, groups.Pause) && !f.dryRun {
 		s.advise(advice.Run("The partition is still paused. To go on:", "tenure partition resume", group, partition))
 	}

@@ -162,10 +162,14 @@ func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried [
 	}
 
 	// An owner keeps the delays in memory too, and reads them again only with its next claim.
-	options := &groups.RewriteOptions{TakeAway: true, Overtaken: s.printOvertaken(since)}
-	err = s.store.RewriteCheckpoints(s.bounded, since, checkpoints, options)
+	return retried, s.write(rewrite{
+		rewriteFlags: rewriteFlags{force: true, noOffset: true}, since: since, targets: targetsOf(since, checkpoints...),
 
-	return retried, explainRewrite(err, true)
+		derive: func(since *groups.Snapshot, t target) (tenure.Checkpoint, error) {
+			c, _ := edit.Retry(since, edit.NewRequest(t.Checkpoint.PartitionID, operator()))
+			return c, nil
+		},
+	})
 }
 
 // retryParts retries the parts of a job that have failed, permanently or in their latest attempt, and returns them.

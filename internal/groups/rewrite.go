@@ -52,18 +52,17 @@ type RewriteOptions struct {
 	// Ops are etcd operations that are applied in the first transaction. Defaults to none.
 	Ops []clientv3.Op
 
-	// Progress is called after each transaction with the number of checkpoints that have been rewritten. Defaults to
-	// none.
-	Progress func(done int)
+	// Overwrite also replaces a checkpoint that its owner has stored after the snapshot. Set it only if the new ones take
+	// nothing from those that they replace. Defaults to false.
+	Overwrite bool
 
-	// Overtaken is called with each replaced checkpoint that is newer than the snapshot, because its owner stored it just
-	// before it lost the partition. The call is omitted if the transaction's response was lost. Defaults to none.
-	Overtaken func(replaced tenure.Checkpoint)
+	// Progress is called after each transaction with the records that it has written. Defaults to none.
+	Progress func(written []PartitionRecords)
 }
 
 // RewriteCheckpoints replaces checkpoints, even with earlier positions. A checkpoint with neither a sequence number nor
-// an offset is deleted. The partitions must not have changed since the snapshot: unowned ones must still be unowned
-// with the same checkpoint, and owned ones must have the same ownership.
+// an offset is deleted. The partitions must not have changed since the snapshot: each must have the same checkpoint,
+// and the same ownership or still none.
 //
 // It uses as many transactions as necessary, and stops at the first that fails. Members notice immediately that they
 // have lost partitions.
@@ -114,11 +113,12 @@ func (s *Store) RewriteRecords(
 			return fmt.Errorf("%d of %d checkpoints were rewritten: %w", done, len(all), err)
 		}
 
+		if options.Progress != nil {
+			options.Progress(all[done : done+n])
+		}
+
 		next.Ops = nil
 		done += n
-		if options.Progress != nil {
-			options.Progress(done)
-		}
 	}
 
 	return nil
@@ -175,6 +175,7 @@ func (s *Store) rewriteSome(
 			finished:      target.Finished,
 			attempts:      target.Attempts,
 			owner:         since.Ownerships[c.PartitionID],
+			overwrites:    options.Overwrite && since.Ownerships[c.PartitionID].OwnerID != "",
 			writeID:       s.Session.NewID(),
 			ownershipKey:  s.Session.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
 			checkpointKey: s.Session.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
@@ -195,10 +196,6 @@ func (s *Store) rewriteSome(
 		cond.Then = append(cond.Then, s.AlertOwners(taken)...)
 		return cond
 	})
-
-	if response.Succeeded && options.Overtaken != nil {
-		s.reportOvertaken(response, since, options.Overtaken)
-	}
 
 	if err != nil || response.Succeeded {
 		return n, err
@@ -226,29 +223,15 @@ func (s *Store) rewriteSome(
 	return 0, txn.UnknownIf(response.Repeated, conflictIn(response, since, all[:n]))
 }
 
-// reportOvertaken reports the checkpoints that a transaction has replaced, and that the snapshot does not have.
-func (s *Store) reportOvertaken(response txn.Result, since *Snapshot, report func(tenure.Checkpoint)) {
-	for _, op := range response.Responses {
-		// Only the operations on checkpoints ask for the previous record.
-		for _, kv := range append(op.GetResponseDeleteRange().GetPrevKvs(), op.GetResponsePut().GetPrevKv()) {
-			if kv.GetModRevision() > since.Revision {
-				// The key is our own, and members write valid checkpoints.
-				_, _, partition, _ := s.Session.Keys.Parse(string(kv.Key))
-				replaced, _ := record.ReadCheckpoint(since.Group, partition, kv)
-				report(replaced)
-			}
-		}
-	}
-}
-
 // rewrite is one checkpoint to rewrite.
 type rewrite struct {
 	target   tenure.Checkpoint
 	finished *Control
 	attempts *Attempts
 
-	owner   tenure.Ownership // in the snapshot, without an OwnerID if there was none
-	writeID string           // identifies the record that this rewrite puts
+	owner      tenure.Ownership // in the snapshot, without an OwnerID if there was none
+	overwrites bool             // the later checkpoints of that owner
+	writeID    string           // identifies the record that this rewrite puts
 
 	ownershipKey, checkpointKey string
 }
@@ -257,32 +240,32 @@ func (r rewrite) deletes() bool { return !record.HasPosition(r.target) }
 
 // unchangedSince returns the compares that reject a rewrite if the partition has changed since the snapshot.
 func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
+	// If the partition has been claimed, its owner would continue from the old position. A record may have been deleted
+	// since, which changes nothing for an unowned partition. So do not compare for equality.
+	sameOwner := txn.NotPutSince(r.ownershipKey, since.Revision)
 	if r.owner.OwnerID != "" {
-		// The owner writes checkpoints constantly, so only the ownership must be unchanged. The transaction deletes it,
-		// which fences the owner's later writes and delayed copies of the transaction.
-		return []clientv3.Cmp{s.Session.Fence(r.owner)}
+		// The transaction deletes the ownership, which fences the owner's later writes and delayed copies of itself.
+		sameOwner = s.Session.Fence(r.owner)
 	}
 
-	// A record may have been deleted since, which changes nothing for an unowned partition. So do not compare for
-	// equality.
-	return []clientv3.Cmp{
-		// If the partition has been claimed, its owner would continue from the old position.
-		txn.NotPutSince(r.ownershipKey, since.Revision),
-		// If an owner has come and gone, or another operator was faster, we would overwrite a checkpoint that the caller
-		// has not seen.
-		txn.NotPutSince(r.checkpointKey, since.Revision),
+	if r.overwrites {
+		return []clientv3.Cmp{sameOwner}
 	}
+
+	// If an owner has made progress, or another operator was faster, we would undo a checkpoint that the caller has not
+	// seen.
+	return []clientv3.Cmp{sameOwner, txn.NotPutSince(r.checkpointKey, since.Revision)}
 }
 
 // rewriteOps returns the operations that take the partition from its owner and replace its records.
 func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 	ops := []clientv3.Op{clientv3.OpDelete(r.ownershipKey)}
 	if r.deletes() {
-		ops = append(ops, clientv3.OpDelete(r.checkpointKey, clientv3.WithPrevKV()))
+		ops = append(ops, clientv3.OpDelete(r.checkpointKey))
 	} else {
 		r.target.LastModifiedTime = time.Now()
 		value := record.EncodeCheckpoint(r.target, r.writeID)
-		ops = append(ops, clientv3.OpPut(r.checkpointKey, string(value), clientv3.WithPrevKV()))
+		ops = append(ops, clientv3.OpPut(r.checkpointKey, string(value)))
 	}
 
 	id := r.target.PartitionID
@@ -335,7 +318,7 @@ func conflictIn(response txn.Result, since *Snapshot, rewrites []rewrite) error 
 		case owned && ownership == nil:
 			change = "no longer has its owner"
 			revision = response.Revision
-		case !owned && checkpoint.GetModRevision() > since.Revision:
+		case !r.overwrites && checkpoint.GetModRevision() > since.Revision:
 			change = "has another checkpoint"
 			revision = checkpoint.ModRevision
 		default:

@@ -74,9 +74,9 @@ type state struct {
 // WriteLines writes one line for the records of each partition.
 func WriteLines(w io.Writer, all []groups.PartitionRecords) error { return writeLines(w, all, false) }
 
-// WriteCorrection writes a line that supersedes the partition's earlier line in the same file.
-func WriteCorrection(w io.Writer, records groups.PartitionRecords) error {
-	return writeLines(w, []groups.PartitionRecords{records}, true)
+// WriteCorrections writes lines that supersede the earlier ones of their partitions in the same file.
+func WriteCorrections(w io.Writer, all []groups.PartitionRecords) error {
+	return writeLines(w, all, true)
 }
 
 func writeLines(w io.Writer, all []groups.PartitionRecords, supersedes bool) error {

@@ -69,7 +69,8 @@ func (r Request) forget(pending string, change func(*ledger.Forget)) string {
 // Skip marks an event as handled, in the position or in the list, and the partition as no longer blocked. It also
 // returns the record of the skip.
 //
-// Errors: [ErrNoSequenceNumber] for the stored checkpoint; another error if the event does not block the partition.
+// Errors: [ErrNoSequenceNumber] for the stored checkpoint; another error if the event is already handled, or if the
+// skip needs the list, and that is full or of no use to the group's program.
 func Skip(since *groups.Snapshot, r Request, event int64) (tenure.Checkpoint, groups.SkippedEvent, error) {
 	c := r.stored(since)
 	if !c.Position.HasSequenceNumber() {
@@ -82,27 +83,43 @@ func Skip(since *groups.Snapshot, r Request, event int64) (tenure.Checkpoint, gr
 		return c, groups.SkippedEvent{}, fmt.Errorf("event %d is already handled", event)
 	}
 
-	// A mistyped number would skip an event that the handler has never tried. So the event must directly follow the
-	// checkpoint, precede an event that is already handled, or be the one that the owner has reported as failing.
-	failure := since.Failures[r.Partition]
-	followsCheckpoint := at != c.Position.SequenceNumber()
-	precedesHandled := len(handled) > 0 && event < handled[len(handled)-1].To
-	isFailing := failure.SequenceNumber != nil && *failure.SequenceNumber == event
-	if !followsCheckpoint && !precedesHandled && !isFailing {
-		return c, groups.SkippedEvent{}, fmt.Errorf("the partition is not blocked at event %d", event)
-	}
-
-	if followsCheckpoint {
+	switch isRunning := len(since.Members)+len(since.Processors) > 0; {
+	case at != c.Position.SequenceNumber():
 		c = record.WithNullable(c, &at, nil)
+	case isRunning && !hasConsumer(since, r.Partition):
+		return c, groups.SkippedEvent{}, fmt.Errorf("the group's program can skip only the event that follows its "+
+			"checkpoint, which is %d, not %d", at+1, event)
 	}
 
 	c.State.Ahead = seqset.Encode(at, 0, after)
+	if len(c.State.Ahead) > seqset.MaxBytes {
+		return c, groups.SkippedEvent{}, errors.New("the checkpoint can list no more events: skip the oldest one first")
+	}
+
+	// The partition's error may be that of another event.
+	failure := since.Failures[r.Partition]
+	if named := failure.SequenceNumber; named != nil && *named != event {
+		failure.Error = ""
+	}
+
 	c.State.Blocked = false
 
 	return c, groups.SkippedEvent{
 		Group: since.Group, PartitionID: r.Partition, SequenceNumber: event, Stream: c.Position.Generation(),
 		OwnerID: r.Operator, Error: cmp.Or(failure.Error, "skipped by hand"), Time: r.Time,
 	}, nil
+}
+
+// Blocks reports whether an unhandled event is known to block its partition: it directly follows the checkpoint,
+// precedes one that is handled, or is the one that the owner has named.
+func Blocks(since *groups.Snapshot, partition string, event int64) bool {
+	c := since.Checkpoints[partition]
+	named := since.Failures[partition].SequenceNumber
+
+	followsCheckpoint := event == c.Position.SequenceNumber()+1
+	precedesHandled := event < seqset.Last(handledAhead(c))
+
+	return followsCheckpoint || precedesHandled || (named != nil && *named == event)
 }
 
 // Truncate cuts the position, the list and the retries to last, and asks a ledger to forget the later events. The
