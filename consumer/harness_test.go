@@ -334,7 +334,36 @@ func (w *world) reset(to tenure.Position) {
 	})
 }
 
-// truncate is "tenure checkpoint truncate --force".
+// skip is "tenure event skip --force".
+func (w *world) skip(number int64) {
+	w.t.Helper()
+	records := w.operator()
+	since := w.snapshot(records)
+
+	c, skipped, err := edit.Skip(since, edit.NewRequest("0", "operator"), number)
+	require.NoError(w.t, err)
+
+	options := &groups.RewriteOptions{TakeAway: true, Ops: []clientv3.Op{records.PutSkipped(skipped)}}
+	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, since, []tenure.Checkpoint{c}, options))
+}
+
+// failure returns the failure record of partition 0, or the zero value.
+func (w *world) failure() (f groups.Failure) {
+	if value := w.Value(keyOf("report/failure", "0")); value != nil {
+		require.NoError(w.t, json.Unmarshal(value, &f))
+	}
+
+	return f
+}
+
+// requireBlamed checks which event the partition names, and with which error.
+func (w *world) requireBlamed(number int64, text string) {
+	w.t.Helper()
+	require.Equal(w.t, &number, w.failure().SequenceNumber)
+	require.Contains(w.t, w.failure().Error, text)
+}
+
+// truncate is "tenure checkpoint truncate".
 func (w *world) truncate(last int64) {
 	w.t.Helper()
 	w.edit(func(since *groups.Snapshot, r edit.Request) (tenure.Checkpoint, error) {

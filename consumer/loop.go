@@ -69,7 +69,8 @@ import (
 // A failure, a crash or a drain timeout repeats all events from the oldest one that was not acknowledged, even later
 // ones that were. A crash also repeats those that the stored checkpoint did not cover yet: at most one
 // CheckpointInterval's worth, or [Options].CheckpointCount. Receive waits for the checkpoint when either limit is
-// reached, but Ack does not, so the events that run holds at that moment come on top.
+// reached, but Ack does not, so the events that run holds at that moment come on top. A failure while a skip is being
+// stored can repeat as much as a crash.
 //
 // The consumer does not retry a single event. To ignore one, acknowledge it. To skip one and keep a record of that,
 // pass a [tenure.Permanent] error to Nack.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -17,12 +16,11 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
-	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 )
 
 // fromSnapshot returns a handler that starts after its snapshot, and saves that after each Receive.
 func (w *world) fromSnapshot(last *atomic.Int64) handler {
-	return consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
+	return consumer.Loop(time.Minute, func(ctx context.Context, r *receiver) error {
 		if err := r.StartAfter(tenure.At(last.Load())); err != nil {
 			return err
 		}
@@ -152,8 +150,7 @@ func TestLoop_FullEtcdIsNotBlamedOnHandler(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// The handler acknowledges each event at once, and is otherwise always in Receive.
 		s, _ := steady(time.Second)
-		o := options{Options: balancer.Options{StallLimit: time.Minute}}
-		w.start(s, w.fromSnapshot(snapshotAt(-1)), o)
+		w.start(s, w.fromSnapshot(snapshotAt(-1)), options{})
 		w.awaitHandled(10)
 
 		// etcd is out of space for a while, so the consumer holds back the events.
@@ -210,6 +207,7 @@ func TestStartAfter_NoticesTruncationOfRegrownStream(t *testing.T) {
 			}
 		}}
 		last := snapshotAt(50)
+		w.rewrite(45)
 		w.start(s, w.fromSnapshot(last), options{})
 		w.await("the partition is paused", func() bool { return len(w.logged("partition paused")) == 1 })
 
@@ -238,13 +236,7 @@ func TestStartAfter_HonorsOperatorsSkip(t *testing.T) {
 		pass(time.Minute)
 
 		// The operator skips it.
-		records := w.operator()
-		since := w.snapshot(records)
-		checkpoint, skipped, err := edit.Skip(since, edit.NewRequest("0", "operator"), 3)
-		require.NoError(t, err)
-
-		rewrite := &groups.RewriteOptions{TakeAway: true, Ops: []clientv3.Op{records.PutSkipped(skipped)}}
-		require.NoError(t, records.RewriteCheckpoints(w.ctx, since, []tenure.Checkpoint{checkpoint}, rewrite))
+		w.skip(3)
 		w.awaitHandled(9)
 
 		require.Equal(t, upTo(10, 3), w.handled())
@@ -295,7 +287,7 @@ func TestLoop_AckAllOmitsEventsThatReceiveHasNotReturned(t *testing.T) {
 
 func TestNack_DuringSaveKeepsAcknowledgements(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		p, call, calls := w.startLoop(backlog(2000), options{})
+		p, call, calls := w.startLoop(backlog(2000), options{CheckpointCount: 1000})
 		events := call.receive(2000)
 
 		// CheckpointCount events start a checkpoint. More are acknowledged while that is in flight, and then one fails.

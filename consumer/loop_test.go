@@ -21,6 +21,9 @@ type (
 	received = consumer.Received[int64]
 )
 
+// ackWait is that of the handlers which tests play.
+const ackWait = 2 * time.Minute
+
 // loopCall is one call of a Loop's function, which the test plays step by step.
 type loopCall struct {
 	*receiver
@@ -37,7 +40,7 @@ type loopCalls chan *loopCall
 func (w *world) loop() (handler, loopCalls) {
 	calls := make(loopCalls, 10)
 
-	return consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
+	return consumer.Loop(ackWait, func(ctx context.Context, r *receiver) error {
 		c := &loopCall{receiver: r, w: w, ctx: ctx, result: make(chan error, 1)}
 		calls <- c
 
@@ -189,9 +192,9 @@ func TestLoop_DrainTimeoutRepeatsFromMissingAcknowledgement(t *testing.T) {
 
 func TestLoop_IgnoresAcknowledgementsAfterCancellation(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		// The function acknowledges its second event only because the stall limit has canceled the request.
+		// The function acknowledges its second event only because the end of ackWait has canceled the request.
 		first := make(chan int64, 10)
-		h := consumer.Loop(time.Hour, func(ctx context.Context, r *receiver) error {
+		h := consumer.Loop(8*time.Second, func(ctx context.Context, r *receiver) error {
 			events := (&loopCall{receiver: r, w: w, ctx: ctx}).receive(2)
 			first <- events[0].Value
 			events[0].Ack()
@@ -202,7 +205,7 @@ func TestLoop_IgnoresAcknowledgementsAfterCancellation(t *testing.T) {
 		})
 
 		// The mark of the first event is still pending then, and must not cover the second.
-		limits := balancer.Options{StallLimit: 8 * time.Second, CheckpointInterval: time.Minute}
+		limits := balancer.Options{CheckpointInterval: time.Minute}
 		w.start(backlog(100), h, options{Options: limits})
 
 		require.EqualValues(t, 0, <-first)
@@ -319,48 +322,13 @@ func TestReceive_HasNoWindow(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// An archive holds far more than the buffer or CheckpointCount before it acknowledges anything.
 		large := func(e *event) { e.Size = 1 << 20 }
-		_, call, _ := w.startLoop(backlog(5000, large), options{})
+		_, call, _ := w.startLoop(backlog(5000, large), options{CheckpointCount: 1000})
 		call.receive(5000)
 
 		// So many events are checkpointed without waiting for the interval.
 		call.AckAll()
 		took := w.await("the checkpoint is stored", func() bool { return w.checkpoint().SequenceNumber == 4999 })
 		require.Less(t, took, 100*time.Millisecond)
-	})
-}
-
-func TestLoop_ReportsForgottenEvent(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		_, call, _ := w.startLoop(backlog(100), options{})
-		const message = "call takes more than half of the drain timeout"
-
-		// A handler may hold all its events for long.
-		events := call.receive(100)
-		pass(3 * time.Minute)
-		require.Empty(t, w.logged(message))
-
-		// But this one has filtered out an event without acknowledging it.
-		ack(events[1:]...)
-		pass(15 * time.Second)
-		require.Len(t, w.logged(message), 1)
-		require.Contains(t, string(w.Value(keyOf("report/failure", "0"))), "acknowledge")
-
-		events[0].Ack()
-		w.await("the report ends", func() bool { return w.Value(keyOf("report/failure", "0")) == nil })
-	})
-}
-
-func TestLoop_ReportsHandlerThatStopsReceiving(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		_, call, _ := w.startLoop(backlog(100), options{})
-
-		// The destination is down, and the handler's queue is full.
-		call.receive(10)
-		pass(15 * time.Second)
-		require.Contains(t, string(w.Value(keyOf("report/failure", "0"))), "receive the events")
-
-		call.receive(90)
-		w.await("the report ends", func() bool { return w.Value(keyOf("report/failure", "0")) == nil })
 	})
 }
 
@@ -405,33 +373,6 @@ func TestNack_EndsDrain(t *testing.T) {
 
 		require.EqualValues(t, 4, w.checkpoint().SequenceNumber)
 		require.Len(t, w.logged("event failed"), 1)
-	})
-}
-
-func TestLoop_StallLimitAppliesToOldestEvent(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		o := options{Options: balancer.Options{StallLimit: time.Minute}}
-		_, call, calls := w.startLoop(backlog(10), o)
-		events := call.receive(10)
-
-		// Each acknowledgement of the oldest event starts the time anew, but that of a later one does not.
-		for _, e := range events[:3] {
-			pass(50 * time.Second)
-			e.Ack()
-		}
-
-		pass(50 * time.Second)
-		events[5].Ack()
-		require.NoError(t, call.ctx.Err())
-
-		pass(11 * time.Second)
-		require.ErrorIs(t, context.Cause(call.ctx), balancer.ErrStalled)
-
-		// An idle partition never stalls.
-		call = <-calls
-		ack(call.receive(7)...)
-		pass(3 * time.Minute)
-		require.NoError(t, call.ctx.Err())
 	})
 }
 
@@ -588,6 +529,9 @@ func TestLoop_RejectsMisuse(t *testing.T) {
 		h, _ := w.loop()
 		_, err := consumer.New(client, backlog(10), h, &options{Concurrency: 2})
 		require.ErrorContains(t, err, "Options.Concurrency")
+
+		_, err = consumer.New(client, backlog(10), consumer.Loop(0, w.shipping(nil)), nil)
+		require.ErrorContains(t, err, "handler.ackWait")
 
 		_, call, _ := w.startLoop(backlog(10), options{})
 		_, err = call.Receive(call.ctx, 0)

@@ -21,14 +21,14 @@ func TestOptions_Defaults(t *testing.T) {
 	filled.Logger = nil
 	require.Equal(t, Options{
 		Options:     balancer.Options{CheckpointInterval: 5 * time.Second, DrainTimeout: 25 * time.Second},
-		Concurrency: 1, RetryDelay: time.Second, MaxConsecutiveSkips: 10, CheckpointCount: 1000, ReadAhead: 1000,
+		Concurrency: 1, RetryDelay: time.Second, MaxConsecutiveSkips: 10, CheckpointCount: 10_000, ReadAhead: 1000,
 		BufferBytes: 64 << 20,
 	}, filled)
 
 	given := &Options{SkipAfter: 3}
-	filled = given.withDefaults(2000, problems)
-	require.Equal(t, 2000, filled.CheckpointCount)
-	require.Equal(t, 2000, filled.ReadAhead)
+	filled = given.withDefaults(20_000, problems)
+	require.Equal(t, 20_000, filled.CheckpointCount)
+	require.Equal(t, 20_000, filled.ReadAhead)
 	require.Equal(t, &Options{SkipAfter: 3}, given)
 	require.NoError(t, problems.Err())
 }

@@ -304,3 +304,73 @@ func TestReopen_RareDisconnectsAreNoOutage(t *testing.T) {
 		require.False(t, fails, text)
 	})
 }
+
+// quota returns a request to an API that allows one in each period.
+func quota(period time.Duration) func() error {
+	var granted atomic.Int64
+
+	return func() error {
+		pass(20 * time.Millisecond)
+
+		began := time.Now().Truncate(period)
+		if granted.Swap(began.Unix()) == began.Unix() {
+			return tenure.RetryAfter(time.Until(began.Add(period)), errBroken)
+		}
+
+		return nil
+	}
+}
+
+func TestRead_ProgressesUnderRateLimit(t *testing.T) {
+	t.Parallel()
+
+	for _, period := range []time.Duration{time.Second, time.Minute} {
+		subtest(t, period.String(), func(t *testing.T, w *world) {
+			// Open, Read and Bounds all use the same quota.
+			request := quota(period)
+			limited := stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
+				read, _ := backlog(1000).open(ctx, id, after)
+
+				return func(ctx context.Context, limit int) (page, error) {
+					if err := request(); err != nil {
+						return page{}, err
+					}
+
+					return read(ctx, limit)
+				}, request()
+			}}
+
+			w.start(stating{limited, func(source *consumer.Source) {
+				source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
+					return consumer.Bounds{Earliest: tenure.Earliest(), Latest: tenure.At(999)}, request()
+				}
+			}}, w.each(nil), options{})
+
+			require.Less(t, w.awaitHandled(1000), 12*period)
+			require.Zero(t, w.failure())
+		})
+	}
+}
+
+func TestRead_ResumesSoonAfterLongBlock(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// Each new connection hangs, while the bounds work.
+		var isUp atomic.Bool
+		s := consumer.Poll(onePartition(), time.Second, func(ctx context.Context, _ string, at tenure.Position) (page, error) {
+			if !isUp.Load() {
+				<-ctx.Done()
+			}
+
+			return numbered(between(at.SequenceNumber()+1, 9)...), ctx.Err()
+		})
+		w.start(withBounds(s, "g", 9), w.each(nil), options{})
+
+		// Once it is reported, a reader that lasts for minutes is no recovery.
+		w.await("it is reported", func() bool { return w.failure().Count > 0 })
+		pass(3 * time.Minute)
+		require.Contains(t, w.failure().Error, "the reader is blocked")
+
+		isUp.Store(true)
+		require.Less(t, w.awaitHandled(10), 2*time.Minute)
+	})
+}

@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -281,4 +282,93 @@ func TestFailingKey_OthersContinueWhenShareGrows(t *testing.T) {
 		pass(time.Minute)
 		require.EqualValues(t, 600, handled.Load())
 	})
+}
+
+// The sequence numbers are timestamps in nanoseconds, so each range of the list is long.
+func TestFailingKey_LargeBatchesDoNotOverflowList(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const events, apart = 40_000, int64(time.Second)
+		fetch := func(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
+			for n := after.SequenceNumber()/apart + 1; n <= events && len(p.Events) < 1000; n++ {
+				e := event{Value: n, Position: tenure.At(n * apart), Key: strconv.FormatInt(n%100, 10)}
+				if n%4 == 1 {
+					e.Key = "failing"
+				}
+
+				p.Events = append(p.Events, e)
+			}
+
+			return p, nil
+		}
+
+		h := consumer.Batch(500, 0, func(ctx context.Context, all []event) error {
+			pass(20 * time.Millisecond)
+			if slices.ContainsFunc(all, func(e event) bool { return e.Key == "failing" }) {
+				return errBroken
+			}
+
+			return w.record(ctx, all)
+		})
+
+		p := w.start(consumer.Poll(onePartition(), time.Second, fetch), h, options{Concurrency: 16})
+		pass(time.Minute)
+		require.NoError(t, p.stop())
+
+		// The next owner would repeat nothing.
+		require.NotEmpty(t, w.logged(allKeysWait))
+		require.Equal(t, slices.Max(w.handled())*apart, seqset.Last(w.checkpoint().handledAhead()))
+	})
+}
+
+func TestFailingKey_OmittedDelaysAreLogged(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		h := w.each(func(int64) error { return tenure.RetryAfter(time.Hour, errBroken) })
+		w.start(backlog(251), h, options{Concurrency: 4})
+
+		pass(20 * time.Second)
+		require.NotEmpty(t, w.logged("no room for all failing events"))
+	})
+}
+
+func TestSlowKey_DelaysNoOtherKey(t *testing.T) {
+	t.Parallel()
+
+	queue := func(e *event) {
+		if e.Value < 20 {
+			e.Key = "slow"
+		}
+	}
+
+	large := func(e *event) {
+		if e.Value == 20 {
+			e.Size = 4 << 20
+		}
+	}
+
+	for name, test := range map[string]struct {
+		edits   []func(*event)
+		options options
+	}{
+		"slow calls have most of CheckpointCount": {nil, options{Concurrency: 30, CheckpointCount: 25}},
+		"slow calls have most of ReadAhead":       {nil, options{Concurrency: 30, ReadAhead: 11}},
+		"a large event has raised the estimate":   {[]func(*event){queue, large}, options{Concurrency: 8, BufferBytes: 8 << 20}},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			// The calls of the first 20 events do not return during the test.
+			slow := make(chan struct{})
+			defer close(slow)
+
+			s, arrival := steady(time.Second, test.edits...)
+			w.start(s, w.each(func(n int64) error {
+				if n < 20 {
+					<-slow
+				}
+
+				return nil
+			}), test.options)
+
+			pass(time.Until(arrival(59)) + time.Second/2)
+			require.Len(t, w.handled(), 40)
+		})
+	}
 }

@@ -169,3 +169,45 @@ func TestSkipped_EventIsNotCoveredWithoutDeletion(t *testing.T) {
 		require.Empty(t, w.skipped())
 	})
 }
+
+func TestSkipped_KeepsRecordOfEachGeneration(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a/1", 0, 9)
+		w.start(s, w.each(failsAt(errRejected, 3)), options{})
+		w.awaitHandled(9)
+
+		s.set("b", 0, 9)
+		w.awaitHandled(18)
+		require.Equal(t, []int64{3, 3}, w.skipped())
+	})
+}
+
+func TestSkip_AcceptsEventThatWasNeverNamed(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The tenant of event 60 is over its quota for good, so its batch stays whole.
+		w.start(newTopic("g", 0, 99), consumer.Batch(100, time.Second, func(ctx context.Context, all []event) error {
+			if slices.ContainsFunc(all, func(e event) bool { return e.Value == 60 }) {
+				return tenure.RetryAfter(time.Minute, errBroken)
+			}
+
+			return w.record(ctx, all)
+		}), options{})
+
+		pass(30 * time.Second)
+		w.skip(60)
+		w.awaitHandled(99)
+		require.Equal(t, upTo(100, 60), w.handled())
+	})
+}
+
+func TestSkip_SurvivesResetToExpiredPosition(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// An operator replays the stream without event 7, before the fleet starts.
+		w.reset(tenure.Earliest())
+		w.skip(7)
+
+		w.start(newTopic("g", 5, 9), w.each(nil), options{})
+		w.requireCheckpoint(9)
+		require.Equal(t, []int64{5, 6, 8, 9}, w.handled())
+	})
+}

@@ -236,7 +236,7 @@ func TestHandler_IsRejectedIfUnusable(t *testing.T) {
 	require.ErrorContains(t, err, "handler")
 
 	stream := w.stream(map[string][]event{"0": nil})
-	_, err = consumer.New(etcd, stream, Events[pgx.Tx, int64](db, "effects", 1, 0, nil), nil)
+	_, err = consumer.New(etcd, stream, Events[pgx.Tx, int64](db, 1, 0, nil), nil)
 	require.ErrorContains(t, err, "handler")
 }
 

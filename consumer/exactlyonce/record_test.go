@@ -30,8 +30,7 @@ func TestRecord_IsSeparateForEachGroup(t *testing.T) {
 		}
 
 		// One group has applied two events. The other still receives them.
-		other := w.group
-		other.ConsumerGroup = "count"
+		other := tenure.NewGroup("orders", "count")
 		require.NoError(t, a.handle(0, 1))
 		require.NoError(t, handleAs(other))
 		require.Equal(t, 2, received)

@@ -50,7 +50,7 @@ func scanEvent(row pgx.CollectableRow) (consumer.Event[string], error) {
 }
 
 // bounds reports what a partition holds. From that, the consumer learns the lag, and whether rows were deleted or the
-// tables were recreated or restored.
+// tables were recreated or restored. The numbers are dense, so the one before the first row is the last deleted one.
 func (o *outbox) bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
 	var generation string
 	var beforeFirst, last int64

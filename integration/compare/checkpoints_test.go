@@ -19,14 +19,12 @@ const megabytesPerHour = "MB per hour" // of keys and values
 // virtual time, and the baselines are constants. Each has millions of events, and varies little, so it runs once.
 func benchCheckpoints(t *testing.T, m mode) figures {
 	failsFor := pick(m, 15*time.Minute, time.Minute)
-	s := interleave(t, 1,
-		writesOfFleet(pick(m, 1000, 100)), writesBehindFailingKey(failsFor, 0), writesBehindFailingKey(failsFor, 10_000))
+	s := interleave(t, 1, writesOfFleet(pick(m, 1000, 100)), writesBehindFailingKey(failsFor))
 
 	return figures{
-		"fleet":              lessIsBetter(s[0][etcdWrites], []float64{102}),
-		"fleet, bytes":       lessIsBetter(s[0][megabytesPerHour], []float64{145}),
-		"failing key":        lessIsBetter(s[1][megabytesPerHour], []float64{252}),
-		"failing key, tuned": lessIsBetter(s[2][megabytesPerHour], []float64{55.6}),
+		"fleet":        lessIsBetter(s[0][etcdWrites], []float64{102}),
+		"fleet, bytes": lessIsBetter(s[0][megabytesPerHour], []float64{145}),
+		"failing key":  lessIsBetter(s[1][megabytesPerHour], []float64{252}),
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -61,14 +60,12 @@ type eventLog struct {
 	mostSkips   int                      // in a checkpoint
 	succeeded   map[tenure.Position]bool // without offsets
 
-	movedAt  int64 // the revision at which an owner has last changed what the checkpoint covers
-	refusal  error // of the operator's latest command
-	wasNamed bool  // the event of the latest skip, by the owner
+	movedAt int64 // the revision at which an owner has last changed what the checkpoint covers
 
 	// When these have last happened, or 0.
-	succeededAt, skipStoredAt, askedAt, restoredAt, truncatedAt, pausedAt, clearedAt time.Duration
+	succeededAt, askedAt, restoredAt, truncatedAt, pausedAt time.Duration
 
-	wasDisordered, mayReportExpiry, hasDroppedForget bool
+	wasDisordered, mayReportExpiry bool
 
 	isAttended  bool // An operator is dealing with a pause.
 	isMisplaced int  // steps that have given it a checkpoint without a sequence number
@@ -265,7 +262,7 @@ func (c *consumers) newRunner(m *member) (runner, error) {
 	case "ledger":
 		handler = consumer.WithLedger(in.batchSize(), in.BatchWait.get(), m.openLedger)
 	case "window", "flush":
-		handler = consumer.Loop(in.ackWait(), m.runLoop)
+		handler = consumer.Loop(m.ackWait(), m.runLoop)
 	}
 
 	return consumer.New(m.process.client, stream{m}, handler.OnSkip(m.onSkip), m.consumerOptions())
@@ -629,6 +626,10 @@ func (m *member) onSkip(ctx context.Context, one delivered, _ error) error {
 		e.settled = outcome{m.process, w.now()}
 	}
 
+	if r.loop != nil {
+		r.loop.skipped(e)
+	}
+
 	delete(r.failing, e)
 	w.happened("skip", l.p)
 
@@ -637,13 +638,8 @@ func (m *member) onSkip(ctx context.Context, one delivered, _ error) error {
 
 // hasSkipRecord reports whether there is the record of a skip that has the event's number and generation.
 func (l *eventLog) hasSkipRecord(e *event) bool {
-	value := l.p.group.records[fmt.Sprintf("skipped/%s/%d", l.p.id, e.number)]
-	if value == "" {
-		return false
-	}
-
-	skip := decode[groups.SkippedEvent](value)
-	return skip.Stream == "" || skip.Stream == l.generationName()
+	records, key := l.p.group.records, fmt.Sprintf("skipped/%s/%d", l.p.id, e.number)
+	return records[key] != "" || records[key+"/"+l.generationName()] != ""
 }
 
 // covers reports whether the stored checkpoint counts an event as handled.
@@ -662,12 +658,10 @@ func (c *consumers) recordChanged(p *partition, key, before, after string) {
 	case strings.HasPrefix(key, "report/failure/") && after != "":
 		l.namedEventsHaveFailedAlone()
 
-	case strings.HasPrefix(key, "report/failure/"):
-		l.clearedAt = l.world().now()
-
 	case kind == "skipped":
-		number, _ := strconv.ParseInt(path.Base(key), 10, 64)
-		l.skipChanged(number, decode[groups.SkippedEvent](before), decode[groups.SkippedEvent](after))
+		name, generation, _ := strings.Cut(strings.TrimPrefix(key, "skipped/"+p.id+"/"), "/")
+		number, _ := strconv.ParseInt(name, 10, 64)
+		l.skipChanged(tenure.At(number).WithGeneration(generation), decode[groups.SkippedEvent](after).OwnerID)
 
 	case key == "control/pause/"+p.id && decode[groups.Control](after).Failed:
 		l.pausesHaveCause(decode[groups.Control](after))
@@ -699,7 +693,7 @@ func (l *eventLog) checkpointChanged(value string) {
 	}
 
 	if writer == operatorID {
-		l.hasDroppedForget = l.hasDroppedForget || (before.State.Forget != "" && l.checkpoint.State.Forget == "")
+		l.forgetChanged(before.State.Forget)
 		return
 	}
 
@@ -721,19 +715,34 @@ func (l *eventLog) checkpointChanged(value string) {
 	}
 }
 
-func (l *eventLog) skipChanged(number int64, before, after groups.SkippedEvent) {
-	if after.OwnerID != "" {
-		l.skipStoredAt = l.world().now()
+// forgetChanged updates the model after an operator's checkpoint, which may take back a request to forget events.
+func (l *eventLog) forgetChanged(before string) {
+	earlier, _ := ledger.DecodeForget(before)
+	later, _ := ledger.DecodeForget(l.checkpoint.State.Forget)
+
+	for _, e := range l.events {
+		if e.fate != fateGone && l.world().excuses(limitTakenBack, earlier.After() < e.number && e.number <= later.After()) {
+			e.fate = fateUnsure
+		}
+	}
+}
+
+// skipChanged follows the record of a skip. writer is empty if that was deleted.
+func (l *eventLog) skipChanged(at tenure.Position, writer string) {
+	if writer == "" {
+		l.skipRecordsStay(at)
+		return
 	}
 
-	l.skipRecordsStay(number, before, after)
+	// A success between OnSkip and the write ends the series. A Loop counts the events that it rejects itself.
+	e := l.numbered(at.SequenceNumber())
+	if e == nil || strings.HasPrefix(writer, operatorID) || (l.program().isLoop() && !e.isUndecodable) {
+		return
+	}
 
-	// A success between OnSkip and the write ends the series.
-	e := l.numbered(number)
-	isByOwner := after.OwnerID != "" && !strings.HasPrefix(after.OwnerID, operatorID)
-	if isByOwner && e != nil && e.state == stateSkipped && e.settled.at > l.succeededAt {
+	if e.state == stateSkipped && e.settled.at > l.succeededAt {
 		l.skipsInARow++
-		l.consecutiveSkipsAreLimited()
+		l.consecutiveSkipsAreLimited(l.skipsInARow)
 	}
 }
 

@@ -36,6 +36,11 @@ var (
 	limitNewcomers   = limit{"newcomers", "balancer/options.go", "how long the planner waits after the latest join"}
 	limitRestart     = limit{"restart", "consumer/stream.go", "from its checkpoint with a backoff of up to a minute"}
 	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "events from the oldest one that was not acknowledged"}
+	limitLoopDelay   = limit{"delay of a Loop", "consumer/loop.go", "A move ends either wait"}
+	limitLoopSkip    = limit{"interrupted skip", "consumer/loop.go", "A failure while a skip is being stored"}
+	limitTakenBack   = limit{"taken back", "docs/exactly-once.md", "changes or takes back a `--reapply`"}
+	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
+	limitRewind      = limit{"rewind", "internal/driver/ledger.go", "after all other calls have returned"}
 	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
 )
 
@@ -47,6 +52,7 @@ func (p *partition) mayForget(o outcome, storedWithin time.Duration) bool {
 
 	return w.excuses(limitCrash, o.by.isDead() && o.by.stoppedAt <= to) ||
 		w.excuses(limitLostLease, o.by.faults.overlap(o.at, to) || w.etcdFaults.overlap(o.at, to)) ||
+		w.excuses(limitLoopSkip, p.interruptedSkips.overlap(o.at, to)) ||
 		w.excuses(limitForce, p.takenAway.overlap(o.at, to)) ||
 		w.excuses(limitRestore, w.rolledBack.overlap(o.at, to))
 }
@@ -74,6 +80,11 @@ func (g *group) awaitsNewcomers() bool {
 	}
 
 	return g.w.excuses(limitNewcomers, slices.ContainsFunc(g.members, isNew))
+}
+
+// awaitsLedger reports whether a stalled call may still be taken for one that waits for its connection.
+func (c *call) awaitsLedger() bool {
+	return c.world().excuses(limitLedgerWait, c.by.program.hasLedger() && c.world().now() < c.abortsAt())
 }
 
 // isAwaited reports whether the partition's member cannot claim it yet.

@@ -223,11 +223,11 @@ func (g *generator) aroundLoop() {
 
 	spec := &g.s.Groups[0]
 	spec.Partitions = pick(g, 1, 2)
-	spec.Program.Handler = pick(g, "window", "flush", "flush")
-	g.failures = append(g.failures, "undecodable", "undecodable")
+	spec.Program.Handler = pick(g, "window", "flush")
+	g.failures = append(g.failures, "undecodable", "undecodable", "permanent")
 	g.actions = slices.Concat(g.someFailures(), some(g, 2, g.actions...), some(g, 3, "poison", "stop", "deploy", "skip"))
 
-	// A stall limit must be well above the time between flushes.
+	// The stall limit is also the ackWait, which must be well above the time between flushes.
 	if spec.Program.Handler == "flush" && g.oneIn(2) {
 		spec.Program.BatchWait = 65 * second
 		spec.Program.BatchSize = pick(g, 8, 100)

@@ -34,6 +34,9 @@ type loop struct {
 	held       []*heldEvent  // from the oldest one that is not acknowledged
 	advancedAt time.Duration // when that has last changed, or the call began
 
+	skipsInARow int           // of the events that it has rejected
+	skippedAt   time.Duration // of any event, or 0
+
 	failedAt time.Duration // when the function has returned the error of a request, or 0
 	delay    time.Duration // that this has requested
 }
@@ -42,11 +45,15 @@ type loop struct {
 type heldEvent struct {
 	received
 
-	isAcked bool
+	isAcked, isRejected bool
 }
 
 func (lp *loop) world() *world { return lp.log.world() }
 func (lp *loop) token() int64  { return lp.receiver.Partition.FencingToken }
+
+// ackWait is the stall limit, so that the same rules apply to a request and to a call.
+// Without one, it outlasts all faults.
+func (m *member) ackWait() time.Duration { return cmp.Or(m.options.StallLimit, time.Hour) }
 
 // runLoop is the function of each Loop.
 func (m *member) runLoop(ctx context.Context, r *consumer.Receiver[*event]) error {
@@ -87,6 +94,10 @@ func (lp *loop) failed(err error) {
 		_, lp.delay = retry.ClassOf(err)
 		lp.failedAt = w.now()
 		w.after(time.Second+w.requests(), lp.failedLoopsAreCanceled)
+
+		if lp.skippedAt > 0 && w.now()-lp.skippedAt <= w.requests() {
+			lp.log.p.interruptedSkips.add(lp.skippedAt, w.now()-lp.skippedAt)
+		}
 	}
 }
 
@@ -142,8 +153,7 @@ func (lp *loop) ship() error {
 				err := await()
 
 				if err != nil && lp.by.program.Nacks {
-					lp.failed(err)
-					w.unlocked(func() { e.Nack(err) })
+					err = lp.nack(e, err)
 				}
 
 				// Without Nack, the good events before a bad one get through first.
@@ -157,6 +167,38 @@ func (lp *loop) ship() error {
 			})
 		}
 	}
+}
+
+// nack calls Nack, and returns its error unless the run continues.
+func (lp *loop) nack(e *heldEvent, err error) error {
+	defer lp.world().unlocked(func() { e.Nack(err) })
+
+	if class, _ := retry.ClassOf(err); class != retry.Permanent {
+		lp.failed(err)
+		return err
+	}
+
+	e.isRejected = true
+	e.Value.isPermanent = true
+	lp.by.failed(lp.log.p)
+
+	return nil
+}
+
+// skipped updates the model after OnSkip.
+func (lp *loop) skipped(e *event) {
+	lp.skippedAt = lp.world().now()
+	if !lp.holds(e) {
+		return
+	}
+
+	lp.skipsInARow++
+	lp.skipsKeepOrder(e)
+	lp.log.consecutiveSkipsAreLimited(lp.skipsInARow)
+
+	lp.held = lp.held[1:]
+	lp.advancedAt = lp.skippedAt
+	lp.advance()
 }
 
 // collect sends a batch once it is full, its first event has waited for long enough, or no more events come.
@@ -221,12 +263,12 @@ func (lp *loop) restoreSnapshot() error {
 	return lp.receiver.StartAfter(at)
 }
 
-// hasSnapshots reports whether the program starts from snapshots. An operator's edits have no effect on such a program,
+// hasSnapshots reports whether the program starts from snapshots. An operator's reset has no effect on such a program,
 // and the simulated operator cannot replace a snapshot.
 func (l *eventLog) hasSnapshots() bool {
 	spec := l.p.group.spec
 	return spec.Program.Handler == "flush" && spec.Program.Snapshots && spec.hasGeneration() &&
-		!l.world().scenario.has("reset", "skip", "truncate")
+		!l.world().scenario.has("reset", "truncate")
 }
 
 // receive calls Receive, and checks its events.
@@ -248,7 +290,7 @@ func (lp *loop) receive(ctx context.Context, limit int) (_ []*heldEvent, err err
 		lp.held = append(lp.held, &heldEvent{received: e})
 	}
 
-	// Only events that cannot be decoded are skipped, so any other ends a series of skips.
+	// This ends a series of events that cannot be decoded.
 	l.skipsInARow = 0
 	l.succeededAt = w.now()
 
@@ -327,12 +369,12 @@ func (lp *loop) send(events []*heldEvent, slack time.Duration, ack func()) (awai
 	}
 }
 
-// mayBeInterrupted reports whether the function has failed, or the oldest event may have reached the stall limit.
+// mayBeInterrupted reports whether the function has failed, or its oldest event may be overdue or one skip too many.
 func (lp *loop) mayBeInterrupted() bool {
-	limit := lp.by.options.StallLimit
 	waited := lp.world().now() - max(lp.advancedAt, lp.held[0].Value.publishedAt)
+	isRefused := lp.held[0].isRejected && lp.log.skips >= lp.by.program.maxSkips()
 
-	return lp.failedAt > 0 || (isTimeout(context.Cause(lp.ctx)) && limit > 0 && waited >= limit)
+	return lp.failedAt > 0 || isRefused || (isTimeout(context.Cause(lp.ctx)) && waited >= lp.by.ackWait())
 }
 
 // acknowledged updates the model after a request has succeeded.
@@ -341,20 +383,26 @@ func (lp *loop) acknowledged(c *eventCall, events []*heldEvent) {
 		e.isAcked = true
 	}
 
+	lp.advance()
+	lp.world().happened("success", c.p)
+}
+
+// advance counts the acknowledged events that no other precedes as handled.
+func (lp *loop) advance() {
 	for len(lp.held) > 0 && lp.held[0].isAcked {
 		e := lp.held[0]
 		lp.held = lp.held[1:]
 		lp.advancedAt = lp.world().now()
 
 		// Receive deletes the record of an earlier skip, so none may be left.
-		e.Value.history = history{state: stateHandled, settled: c.outcome(), token: c.token, hadSkipRecord: true}
+		settled := outcome{lp.by.process, lp.advancedAt}
+		e.Value.history = history{state: stateHandled, settled: settled, token: lp.token(), hadSkipRecord: true}
 		lp.log.snapshot = e.Position
 		lp.hasSucceeded = true
 		lp.by.hasSucceeded = true
 		lp.by.mayHaveWorked = true
+		lp.skipsInARow = 0
 	}
-
-	lp.world().happened("success", c.p)
 }
 
 // mayBeReadAgain reports whether a Loop's checkpoint is still before a skipped event, so that the next run reads it.
@@ -378,6 +426,7 @@ func (l *eventLog) failsLoop(e *event) bool {
 		switch {
 		case room == 0:
 			return false
+		case other.isSkippedByNack() || other.state == stateSkipped:
 		case other.poison.isLasting() && other.poison.how.hitsHandler():
 			return true
 		case other.poison == nil && other.fate == fateOwed:
@@ -386,4 +435,10 @@ func (l *eventLog) failsLoop(e *event) bool {
 	}
 
 	return false
+}
+
+// isSkippedByNack reports whether the program passes the event's permanent error to Nack, before it is overdue.
+func (e *event) isSkippedByNack() bool {
+	in, limit := e.log.program(), e.log.world().options.StallLimit.get()
+	return in.Handler == "window" && in.Nacks && e.poison.is(failPermanent) && (limit == 0 || e.poison.slow < limit)
 }

@@ -132,7 +132,6 @@ func (p *partition) rewrite(since *groups.Snapshot, c tenure.Checkpoint, ops ...
 
 	// The snapshot was read just now. The owner may go on until it learns of the change.
 	p.takenAway.add(w.now()-10*time.Millisecond, w.requests())
-	p.wasOwnedAtEdit = since.Ownerships[p.id].OwnerID != ""
 	if p.owner != nil {
 		p.owner.process.unaware.add(w.now(), aftermath)
 	}
@@ -240,8 +239,8 @@ func (w *world) retry(s step) {
 	}
 }
 
-// skipByHand is "tenure event skip", for the event that the partition reports as failing. If it names none, the
-// operator finds the culprit in the program's own log.
+// skipByHand is "tenure event skip --force", for the event that the partition reports as failing. If it names
+// none, the operator finds the culprit in the program's own log.
 func (l *eventLog) skipByHand(s step) {
 	p, w := l.p, l.world()
 	since := p.group.snapshot()
@@ -262,7 +261,6 @@ func (l *eventLog) skipByHand(s step) {
 
 	c, record, err := edit.Skip(since, p.request(since), e.number)
 	if e.isOwed() && !l.covers(e) {
-		l.wasNamed = since.Failures[p.id].SequenceNumber != nil
 		l.commandsAreAccepted(err)
 	}
 
@@ -309,12 +307,12 @@ func (l *eventLog) repair() bool {
 	return true
 }
 
-// truncateByHand is "tenure checkpoint truncate". If there is no checkpoint to truncate, it has all events applied
-// again.
+// truncateByHand is "tenure checkpoint truncate", which waits until the owner has drained. If there is no checkpoint to
+// truncate, it has all events applied again.
 func (l *eventLog) truncateByHand() bool {
 	p := l.p
 	since := p.group.snapshot()
-	if since == nil {
+	if since == nil || (since.Ownerships[p.id].OwnerID != "" && p.isPaused()) {
 		return false
 	}
 

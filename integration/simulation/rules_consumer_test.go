@@ -144,7 +144,7 @@ func (c *eventCall) delaysAreKept(e *event) {
 // While a call is idle, neither a failing nor a slow key delays the first call for an event of another key.
 func (l *eventLog) healthyKeysAreNotDelayed() {
 	w, r, in := l.world(), l.currentRun(), l.p.owner.program
-	if !r.isIdle(in) || !l.isBrokerSound() {
+	if !r.isIdle(in) || !l.isBrokerSound() || w.excuses(limitRewind, l.ledgerChangedAt > l.ledgerOpenedAt) {
 		return
 	}
 
@@ -165,13 +165,13 @@ func (l *eventLog) failuresAreReported() {
 // that event. The report of an outage stays until the next retry, which can take as long as the longest RetryAfter.
 func (l *eventLog) reportedEventIsToBlame() {
 	if e := l.reportedEvent(); e != nil && l.p.group.spec.Dependency.RateLimit == 0 {
-		l.p.expectf(l.world().within(2*time.Minute, e, e.poison != nil), "it names the good event %v", e)
+		l.p.expectf(l.world().within(2*time.Minute, e, e.poison != nil || l.failsLoop(e)), "it names the good event %v", e)
 	}
 }
 
-// A report never names an event that has failed only together with others.
+// A report never names an event that has failed only together with others. A Loop names the one that is overdue.
 func (l *eventLog) namedEventsHaveFailedAlone() {
-	if e := l.reportedEvent(); e != nil {
+	if e := l.reportedEvent(); e != nil && !l.program().isLoop() {
 		l.p.expectf(e.callsAlone > 0 || e.failedReads > 0, "it names %v", e)
 	}
 }
@@ -220,8 +220,8 @@ func (c *eventCall) attemptsAreNumbered(one delivered) {
 }
 
 // At most MaxConsecutiveSkips skips in a row are stored, across restarts and moves.
-func (l *eventLog) consecutiveSkipsAreLimited() {
-	l.p.expectf(l.skipsInARow <= l.program().maxSkips(), "%d events are skipped in a row", l.skipsInARow)
+func (l *eventLog) consecutiveSkipsAreLimited(skips int) {
+	l.p.expectf(skips <= l.program().maxSkips(), "%d events are skipped in a row", skips)
 }
 
 // A checkpoint that covers a skipped event comes with its record. If the event is handled after all, that is deleted.
@@ -233,11 +233,10 @@ func (l *eventLog) skipsAreRecorded() {
 	}
 }
 
-// Only the same event deletes or replaces the record of a skip, and not one of another generation with its number.
-func (l *eventLog) skipRecordsStay(number int64, before, after groups.SkippedEvent) {
-	if at := tenure.At(number); before.Stream != "" {
-		hasSucceeded := l.succeeded[at.WithGeneration(before.Stream)] || l.succeeded[at]
-		l.p.expectf(hasSucceeded || after.Stream == before.Stream, "the record of %d in %s is gone", number, before.Stream)
+// Only the same event deletes the record of a skip, and not one of another generation with its number.
+func (l *eventLog) skipRecordsStay(at tenure.Position) {
+	if at.Generation() != "" {
+		l.p.expectf(l.succeeded[at] || l.succeeded[at.WithGeneration("")], "the record of %v is gone", at)
 	}
 }
 
@@ -259,7 +258,6 @@ func (l *eventLog) resetsAreCarriedOutOnce() {
 
 // An operator can skip an event that fails, and truncate at the last event that has survived.
 func (l *eventLog) commandsAreAccepted(err error) {
-	l.refusal = err
 	l.p.expectf(err == nil || errors.Is(err, edit.ErrNoSequenceNumber), "the operator gets: %v", err)
 }
 

@@ -145,7 +145,7 @@ func (p *partition) hungCallsLosePartition() {
 		}
 
 		if isClosed(c.ctx.Done()) && c.slack != never && c.by.isPresent() && p.hasTaker() {
-			isDone := (!c.by.isAssigned(p) && p.owner != c.by) || p.group.awaitsNewcomers()
+			isDone := (!c.by.isAssigned(p) && p.owner != c.by) || p.group.awaitsNewcomers() || c.awaitsLedger()
 			c.expectf(c.world().within(stallGrace+10*time.Second, c, isDone), "it keeps the partition: %v", p.group)
 		}
 	}
@@ -337,8 +337,8 @@ func (m *member) readinessNeedsCheck() {
 
 // A process is not alive while a call is still running a minute after its run was aborted.
 func (c *call) hungCallsFailLiveness() {
-	w, limit := c.world(), c.by.options.StallLimit
-	isHung := limit > 0 && w.now()-c.began-c.slack > limit+stallGrace+time.Minute+tick
+	w := c.world()
+	isHung := c.hasStalled() && w.now()-c.slack > c.abortsAt()+time.Minute+tick
 	if isHung && c.by.isLive() && !c.by.process.suspended.overlap(c.began, w.now()) {
 		c.expectf(c.by.alive() != nil, "its process is alive")
 	}

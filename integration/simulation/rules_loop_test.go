@@ -3,7 +3,7 @@ package simulation
 import "time"
 
 // The rules that apply only to a consumer.Loop. Those for all consumers apply too, except the ones about retries and
-// attempts: the consumer neither retries nor skips an event that a Loop has received.
+// attempts: the consumer does not retry an event that a Loop has received.
 
 // Receive returns at least one event and at most its limit, and none that the snapshot of StartAfter has.
 func (lp *loop) receivesKeepLimitAndStart(events []delivered, limit int) {
@@ -19,9 +19,14 @@ func (lp *loop) receivesKeepLimitAndStart(events []delivered, limit int) {
 func (lp *loop) loopDelaysAreKept() {
 	if p, last := lp.log.p, lp.previous; last != nil && last.delay > 0 {
 		waited := lp.world().now() - last.failedAt
-		p.expectf(waited >= last.delay-time.Millisecond || p.mayForget(outcome{last.by.process, last.failedAt}, waited),
-			"%v calls the function after %v instead of %v", lp.by, waited, last.delay)
+		p.expectf(waited >= last.delay-time.Millisecond || p.mayForget(outcome{last.by.process, last.failedAt}, waited) ||
+			lp.world().excuses(limitLoopDelay, lp.by != last.by || p.assignedAt > last.began), "it waits %v", waited)
 	}
+}
+
+// An event that the program has rejected is skipped only once all earlier ones are settled.
+func (lp *loop) skipsKeepOrder(e *event) {
+	lp.log.p.expectf(lp.held[0].Value == e, "%v is skipped before %v", e, lp.held[0].Value)
 }
 
 // After a failure, the consumer waits for no acknowledgement. This is called a little later.
@@ -31,15 +36,15 @@ func (lp *loop) failedLoopsAreCanceled() {
 	}
 }
 
-// The context is canceled once the oldest event has waited for the stall limit, or the receiver has been closed for the
+// The context is canceled once the oldest event has waited for ackWait, or the receiver has been closed for the
 // drain timeout, whatever has closed it. An owner that has paused its partition notices a resume within 5 s.
 func (lp *loop) stuckLoopsAreCanceled() {
-	w, limit, isCanceled := lp.world(), lp.by.options.StallLimit, isClosed(lp.ctx.Done())
+	w, limit, isCanceled := lp.world(), lp.by.ackWait(), isClosed(lp.ctx.Done())
 
 	switch {
 	case isClosed(lp.receiver.Draining()):
 		lp.by.expectf(w.within(w.drainTimeout()+5*time.Second+tick, lp, isCanceled), "it outlasts the drain timeout")
-	case limit > 0 && len(lp.held) > 0:
+	case len(lp.held) > 0:
 		lp.by.expectf(w.within(limit+tick, lp.held[0], isCanceled), "it still holds %v", lp.held[0].Value)
 	}
 }

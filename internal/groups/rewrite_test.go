@@ -90,9 +90,9 @@ func TestRewriteCheckpoints_RewindsAndDeletes(t *testing.T) {
 
 	var told []int
 	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), r.read(), wanted, &RewriteOptions{
-		TakeAway: true, Progress: func(done int) { told = append(told, done) },
+		TakeAway: true, Progress: func(written []PartitionRecords) { told = append(told, len(written)) },
 	}))
-	require.Equal(t, []int{63, 126, 150}, told, "two operations each, of 128, and an alert to the owner")
+	require.Equal(t, []int{63, 63, 24}, told, "two operations each, of 128, and an alert to the owner")
 	require.Equal(t, before+3, revisionNow(t, r.client))
 	stored := r.stored()
 	require.Len(t, stored, partitions-partitions/10)
@@ -122,6 +122,10 @@ func TestRewriteCheckpoints_RejectsOutdatedSnapshot(t *testing.T) {
 
 	takeAway := &RewriteOptions{TakeAway: true}
 	require.NoError(t, r.owned.WriteCheckpoint(harness.Context(t), at(101)))
+	err = r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(0, 1)}, takeAway)
+	require.ErrorContains(t, err, `partition "0" has another checkpoint at revision`)
+
+	takeAway.Overwrite = true
 	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(0, 1)}, takeAway),
 		"an owner that goes on writing does not keep it from being taken away")
 	err = r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(2, 1), r.at(0, 2)}, takeAway)

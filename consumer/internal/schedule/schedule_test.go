@@ -551,7 +551,8 @@ func TestList_IsCutOffToFitInRecord(t *testing.T) {
 		runs[i] = seqset.Range{From: int64(2*i+1) << 40, To: int64(2*i+2) << 40}
 	}
 
-	text := seqset.Encode(0, 0, runs)
+	text, wasCut := seqset.Cut(seqset.Encode(0, 0, runs))
+	require.True(t, wasCut)
 	require.InDelta(t, seqset.MaxBytes-20, len(text), 20)
 
 	found, _, ok := seqset.Decode(text, new(int64(0)))
