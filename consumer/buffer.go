@@ -58,6 +58,14 @@ func (d *delivery[T]) room() int {
 	// One read requests up to ReadAhead events, and up to twice as many are buffered. 2*ReadAhead could overflow.
 	readAhead := d.options.ReadAhead
 	byCount := readAhead + min(0, readAhead-d.countedEvents())
+
+	// The keys' shares can add up to more than that, because a slow batch has several keys, and failing ones come on top.
+	// An idle call still gets its own share, unless there are too many keys.
+	if d.options.Concurrency > 1 && d.hasIdleCall() && !d.schedule.IsListLong() {
+		byKeys := readAhead + min(0, readAhead-d.schedule.Keys())
+		byCount = max(byCount, min(byKeys, max(1, readAhead/d.options.Concurrency)))
+	}
+
 	room := int(min(int64(byCount), d.roomInShare()))
 
 	// If an event is larger than the share, or other partitions have used up the sum, we would never read again.

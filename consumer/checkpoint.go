@@ -5,7 +5,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/driver"
@@ -120,7 +119,7 @@ func (d *delivery[T]) capture(prepare func()) (at driver.Progress, covers int) {
 func (d *delivery[T]) fitList(list string) string {
 	fitted, wasCut := seqset.Cut(list)
 	if wasCut {
-		d.log.Warn("checkpoint has no room for all handled events, the newest may repeat", zap.Int("bytes", len(list)))
+		d.log.Warn("checkpoint has no room for all handled events, the newest may repeat")
 	}
 
 	return fitted

@@ -347,8 +347,8 @@ func (w *world) skip(number int64) {
 	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, since, []tenure.Checkpoint{c}, options))
 }
 
-// failure returns the failure record of partition 0, or the zero value.
-func (w *world) failure() (f groups.Failure) {
+// report returns the failure record of partition 0, or the zero value.
+func (w *world) report() (f groups.Failure) {
 	if value := w.Value(keyOf("report/failure", "0")); value != nil {
 		require.NoError(w.t, json.Unmarshal(value, &f))
 	}
@@ -359,8 +359,8 @@ func (w *world) failure() (f groups.Failure) {
 // requireBlamed checks which event the partition names, and with which error.
 func (w *world) requireBlamed(number int64, text string) {
 	w.t.Helper()
-	require.Equal(w.t, &number, w.failure().SequenceNumber)
-	require.Contains(w.t, w.failure().Error, text)
+	require.Equal(w.t, &number, w.report().SequenceNumber)
+	require.Contains(w.t, w.report().Error, text)
 }
 
 // truncate is "tenure checkpoint truncate".

@@ -145,7 +145,7 @@ func TestNack_NamesEventForOperator(t *testing.T) {
 
 		w.skip(60)
 		require.Equal(t, upTo(100, 60), valuesOf((<-calls).receive(99)))
-		w.await("no event is named", func() bool { return w.failure().SequenceNumber == nil })
+		w.await("no event is named", func() bool { return w.report().SequenceNumber == nil })
 	})
 }
 
@@ -153,13 +153,13 @@ func TestLoop_RestartDoesNotCountSkipsAgain(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// Twelve events cannot be decoded, but only six in a row. Reading goes on although none is acknowledged.
 		s := backlog(15, undecodableFrom(1, 6, errRejected), undecodableFrom(8, 13, errRejected))
-		_, call, calls := w.startLoop(s, options{})
+		p, call, calls := w.startLoop(s, options{})
 		call.receive(3)[0].Ack()
 		call.result <- errBroken
 
 		ack((<-calls).receive(2)...)
 		w.requireCheckpoint(14)
-		require.Len(t, w.logged("event skipped"), 12)
+		require.EqualValues(t, 12, p.counter(t, "tenure_events_missed_total", "skipped"))
 	})
 }
 

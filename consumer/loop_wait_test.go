@@ -76,7 +76,7 @@ func TestAckWait_NothingIsSlowBefore(t *testing.T) {
 		ack(events[1:]...)
 
 		pass(ackWait - time.Second)
-		require.Zero(t, w.failure())
+		require.Zero(t, w.report())
 
 		// After that, the partition is idle.
 		events[0].Ack()
@@ -99,7 +99,7 @@ func TestAckWait_LimitsCostOfLostAcknowledgement(t *testing.T) {
 
 		// That repeats 5 s of events, and a later deploy repeats none.
 		pass(time.Minute)
-		require.Zero(t, w.failure())
+		require.Zero(t, w.report())
 		require.NoError(t, p.stop())
 
 		last := slices.Max(w.handled())
@@ -126,7 +126,7 @@ func TestAckWait_ShowsOutageUntilSuccess(t *testing.T) {
 		}
 
 		isUp.Store(true)
-		w.await("the report ends", func() bool { return w.failure().Count == 0 })
+		w.await("the report ends", func() bool { return w.report().Count == 0 })
 		w.requireCheckpoint(9)
 	})
 }
@@ -147,12 +147,12 @@ func TestLoop_FailsUntilItHasNothingToDo(t *testing.T) {
 		pass(3 * time.Minute)
 		for range 30 {
 			pass(10 * time.Second)
-			require.Equal(t, "broken", w.failure().Error)
+			require.Equal(t, "broken", w.report().Error)
 		}
 
 		// Its events expire.
 		s.set("g", 100, 99)
-		w.await("the report ends", func() bool { return w.failure().Count == 0 })
+		w.await("the report ends", func() bool { return w.report().Count == 0 })
 	})
 }
 

@@ -63,8 +63,8 @@ type Options struct {
 	CheckpointCount int
 
 	// ReadAhead is the maximum number of events to request from a partition at a time. Up to twice as many are
-	// buffered. A failing key counts as one event, and any other as at most 2 × ReadAhead / Concurrency, so a backlog
-	// with fewer keys than Concurrency fills BufferBytes.
+	// buffered. A failing key counts as one event, and any other as at most 2 × ReadAhead / Concurrency, or as one
+	// while a call is idle. So a backlog with fewer keys than Concurrency fills BufferBytes.
 	//
 	// It must be at least the batch size. Defaults to the largest of 1,000, the batch size, Concurrency, and (if
 	// Concurrency is above 1) min(2 × Concurrency × the batch size, 10,000).

@@ -347,7 +347,7 @@ func TestRead_ProgressesUnderRateLimit(t *testing.T) {
 			}}, w.each(nil), options{})
 
 			require.Less(t, w.awaitHandled(1000), 12*period)
-			require.Zero(t, w.failure())
+			require.Zero(t, w.report())
 		})
 	}
 }
@@ -366,9 +366,9 @@ func TestRead_ResumesSoonAfterLongBlock(t *testing.T) {
 		w.start(withBounds(s, "g", 9), w.each(nil), options{})
 
 		// Once it is reported, a reader that lasts for minutes is no recovery.
-		w.await("it is reported", func() bool { return w.failure().Count > 0 })
+		w.await("it is reported", func() bool { return w.report().Count > 0 })
 		pass(3 * time.Minute)
-		require.Contains(t, w.failure().Error, "the reader is blocked")
+		require.Contains(t, w.report().Error, "the reader is blocked")
 
 		isUp.Store(true)
 		require.Less(t, w.awaitHandled(10), 2*time.Minute)

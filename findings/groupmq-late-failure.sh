@@ -42,7 +42,7 @@ const first = fork('main.mjs')
 process.on('exit', () => first.kill('SIGKILL'))
 await once(first, 'message')
 
-// The job is recovered before any poll (see groupmq-dead-worker-group.sh), and a second worker completes both jobs.
+// The job is recovered, and a second worker completes both jobs.
 await sleep(3000)
 await queue.checkStalledJobs(Date.now(), 0, 5)
 const writes = []

@@ -213,9 +213,9 @@ func explainRewrite(err error, onlyClients bool) error {
 			"processors, which would continue from their own positions. Stop them first.")}
 	case isOwned:
 		ids := lists.Map(owned.Ownerships, func(o tenure.Ownership) string { return o.PartitionID })
-		return &problem.Error{What: "nothing was changed", Err: err, Do: pauseFirst(
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Run(
 			"Take them from their owners with --force, or pause them first (an Event Hubs SDK client must be stopped):",
-			owned.Ownerships[0].Group, ids...)}
+			"tenure partition pause", slices.Insert(ids, 0, owned.Ownerships[0].Group.String())...)}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
 			Do: advice.Text("Keep the lines that it has printed, which undo its changes. Review the checkpoints and run " +
@@ -311,7 +311,8 @@ func (s *groupScope) write(r rewrite) error {
 		if races++; races == maxRaces {
 			ids := lists.Map(r.targets, func(t target) string { return t.Checkpoint.PartitionID })
 			return &problem.Error{What: "the owners store checkpoints faster than the command can change them", Err: err,
-				Do: pauseFirst("Pause these partitions, run the command again for them, and resume them:", s.group, ids...)}
+				Do: advice.Run("Pause these partitions, run the command again for them, and resume them:",
+					"tenure partition pause", slices.Insert(ids, 0, s.group.String())...)}
 		}
 
 		if err := s.deriveAgain(&r); err != nil {
@@ -365,11 +366,6 @@ func (s *groupScope) deriveAgain(r *rewrite) error {
 
 	r.since = now
 	return cmp.Or(transfer.WriteCorrections(s.stdout, changed), r.refusalOf(lists.Map(r.targets, r.changeTo)))
-}
-
-// pauseFirst advises to pause partitions.
-func pauseFirst(text string, group tenure.Group, ids ...string) advice.Advice {
-	return advice.Run(text, "tenure partition pause", slices.Insert(ids, 0, group.String())...)
 }
 
 // printRecords prints the records of partitions to standard output, in the format of an export.

@@ -81,7 +81,8 @@ func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) erro
 	err = s.rewrite(rewrite{rewriteFlags: f, since: since, targets: targetsOf(since, next), supplyOffset: supplyOffset})
 	if _, isMember := since.Members[since.Ownerships[partition].OwnerID]; isMember && errors.Is(err, groups.ErrOwned) {
 		return &problem.Error{What: "nothing was changed", Err: groups.ErrOwned,
-			Do: pauseFirst("Pause it first, which waits until its owner has stopped:", since.Group, partition)}
+			Do: advice.Run("Pause it first, which waits until its owner has stopped:",
+				"tenure partition pause", group, partition)}
 	}
 
 	if err == nil && since.Controls.Has(partition, groups.Pause) && !f.dryRun {

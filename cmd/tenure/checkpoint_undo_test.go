@@ -290,30 +290,96 @@ func TestUndo_NothingChangesIfOutputFails(t *testing.T) {
 	}
 }
 
+// race runs a command. Whenever that prints records, the owner of partition 1 stores the next of some checkpoints.
+func (s *seen) race(line string, checkpoints ...string) result {
+	var printed strings.Builder
+
+	r := s.commandTo(writerFunc(func(p []byte) (int, error) {
+		if len(checkpoints) > 0 {
+			s.put(billingKeys+"checkpoint/1", checkpoints[0])
+			checkpoints = checkpoints[1:]
+		}
+
+		return printed.Write(p)
+	}), line)
+
+	r.stdout = printed.String()
+	return r
+}
+
+// busyOwner returns enough checkpoints to win every race.
+func busyOwner() (checkpoints []string) {
+	for n := range maxRaces {
+		checkpoints = append(checkpoints, fmt.Sprintf(`{"sequence_number":7,"ahead":"7,0,1,%d"}`, n+1))
+	}
+
+	return checkpoints
+}
+
 func TestUndo_RestoresCheckpointStoredAfterSnapshot(t *testing.T) {
 	t.Parallel()
 
 	for _, line := range []string{
 		"checkpoint reset orders/billing 1 --to earliest --force",
-		"checkpoint delete orders/billing 1 --force",
+		"event skip orders/billing 1 8",
 		"partition retry orders/billing 1 --timeout 0",
 	} {
 		s := see(t)
-		s.put(billingKeys+"checkpoint/1", `{"sequence_number":7,"retries":"9,due=2100-01-01T00:00:00Z"}`)
+		s.put(billingKeys+"checkpoint/1", `{"sequence_number":7,"retries":"8,due=2100-01-01T00:00:00Z","ledger":"record=a"}`)
 
-		// While the command prints checkpoint 7, the owner stores 8.
-		var printed strings.Builder
-		s.commandTo(writerFunc(func(p []byte) (int, error) {
-			if printed.Len() == 0 {
-				s.put(billingKeys+"checkpoint/1", `{"sequence_number":8}`)
-			}
+		// The owner applies event 9 while the command runs, which builds on that.
+		r := s.race(line, `{"sequence_number":7,"ahead":"7,0,1,1","ledger":"record=a applied=9,1,0"}`)
+		r.require(t, exitOK)
+		require.Contains(t, s.stored(billingKeys+"checkpoint/1"), "applied=9,1,0", line)
 
-			return printed.Write(p)
-		}), line).require(t, exitOK)
-
-		s.succeed("checkpoint import orders/billing " + fileWith(t, printed.String()))
-		require.Contains(t, s.stored(billingKeys+"checkpoint/1"), `"sequence_number":8,`, line)
+		s.succeed("checkpoint import orders/billing " + fileWith(t, r.stdout))
+		require.Contains(t, s.stored(billingKeys+"checkpoint/1"), `"ahead":"7,0,1,1"`, line)
 	}
+}
+
+func TestEventSkip_KeepsNewerCheckpoint(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(billingKeys+"checkpoint/1", `{"sequence_number":7}`)
+
+	// The event succeeds while the command runs, and so do many others.
+	const newer = `{"sequence_number":3000}`
+	s.race("event skip orders/billing 1 8", newer).require(t, exitUsage, "event 8 is already handled")
+
+	require.JSONEq(t, newer, s.stored(billingKeys+"checkpoint/1"))
+	require.Contains(t, s.succeed("event list orders/billing").stdout, "no skipped events")
+}
+
+func TestRewrite_AgainstBusyOwner(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(billingKeys+"checkpoint/1", `{"sequence_number":7}`)
+
+	// A skip gives up in the end. A reset needs nothing of the old checkpoint, and so cannot lose.
+	r := s.race("event skip orders/billing 1 8", busyOwner()...)
+	r.require(t, exitFailure, "tenure partition pause local/orders/billing 1")
+
+	s.race("checkpoint reset orders/billing 1 --to earliest --force", busyOwner()...).require(t, exitOK)
+}
+
+func TestEventSkip_NeedsForceForUnknownEvent(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Event 60 has killed all processes.
+	const key = "/tenure/v1/local/shop/orders/checkpoint/0"
+	s.put(key, `{"sequence_number":7}`)
+	s.command("event", "skip", "shop/orders", "0", "60").require(t, exitUsage, "add --force")
+
+	undo := s.succeed("event skip shop/orders 0 60 --force").stdout
+	require.Contains(t, s.stored(key), `"ahead":"7,0,52,1"`)
+
+	s.succeed("checkpoint import shop/orders " + fileWith(t, undo))
+	require.NotContains(t, s.stored(key), "ahead")
+
+	// These members are no consumers, and would ignore the list.
+	s.put(billingKeys+"checkpoint/1", `{"sequence_number":7}`)
+	s.command("event", "skip", "orders/billing", "1", "60", "--force").require(t, exitUsage, "which is 8, not 60")
 }
 
 func TestUndo_PrintsCorruptRecordsRaw(t *testing.T) {

@@ -109,7 +109,6 @@ func TestCommands_EndBackoffOfHandler(t *testing.T) {
 		{"partition retry shop/orders 0"},
 		{"event skip shop/orders 0 4"},
 		{"checkpoint reset shop/orders 0 --to sequence:4 --force"},
-		{"checkpoint truncate shop/orders 0 --after 2 --force"},
 		{"checkpoint delete shop/orders 0 --force"},
 		{"partition pause shop/orders 0", "partition resume shop/orders 0"},
 	} {

@@ -52,7 +52,7 @@ func writesOfFleet(partitions int) candidate {
 
 // writesBehindFailingKey measures a partition with 1,000 events a second, once one of its 100 keys has failed for a
 // while.
-func writesBehindFailingKey(failsFor time.Duration, checkpointCount int) candidate {
+func writesBehindFailingKey(failsFor time.Duration) candidate {
 	return inVirtualTime(func(t *testing.T) measures {
 		handler := consumer.Each(func(_ context.Context, e consumer.Event[time.Time]) error {
 			if e.Key == "7" {
@@ -63,7 +63,7 @@ func writesBehindFailingKey(failsFor time.Duration, checkpointCount int) candida
 
 		etcd := etcdsim.New(t, rand.Uint64())
 		stream := traffic{partitions: 1, keys: 100, perSecond: 1000}.polledEvery(200 * time.Millisecond)
-		options := consumer.Options{Concurrency: 16, CheckpointCount: checkpointCount}
+		options := consumer.Options{Concurrency: 16}
 		defer joinSimulatedWith(t, etcd, stream, handler, options)()
 
 		<-time.After(failsFor)

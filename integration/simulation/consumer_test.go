@@ -723,6 +723,9 @@ func (l *eventLog) forgetChanged(before string) {
 	for _, e := range l.events {
 		if e.fate != fateGone && l.world().excuses(limitTakenBack, earlier.After() < e.number && e.number <= later.After()) {
 			e.fate = fateUnsure
+
+			// If the ledger has forgotten the event by now, the next owner takes that for a restore.
+			l.restoredAt = l.world().now()
 		}
 	}
 }
@@ -931,7 +934,9 @@ func (p *partition) needsSuccess() bool {
 	l, w := p.log, p.group.w
 	r := l.currentRun()
 
-	due, _ := l.due(p.owner.program, func(e *event) bool { return e.due > 0 })
+	due, _ := l.due(p.owner.program, func(e *event) bool {
+		return e.due > 0 || w.excuses(limitRegrowth, e.fate == fateUnsure && l.isTruncated())
+	})
 	isRead := len(due) > 0 && due[0].number <= r.highestReadIn(l.generation)
 	hasWork := isRead && !w.within(0, [2]any{r, due[0]}, l.wasBlocked || l.hasLostEvents())
 

@@ -193,7 +193,9 @@ func (g *generator) aroundPositions() {
 	spec.Input.Every = pick(g, second, 3*second)
 	spec.Input.Silent = 0
 
-	data := []string{"truncate", "truncate", "recreate", "expire", "reset", "reset", "skip", "outage of broker"}
+	data := []string{
+		"truncate", "truncate", "recreate", "expire", "reset", "reset", "skip", "outage of broker", "drop reader",
+	}
 	if spec.Program.hasLedger() {
 		data = append(data, "restore", "restore", "restore", "restore both", "empty database")
 	}

@@ -395,6 +395,9 @@ func (s *Scheduler[E]) Held() int {
 	return s.held + s.excess
 }
 
+// Keys returns the number of keys with unhandled events. Each event without a key counts as one.
+func (s *Scheduler[E]) Keys() int { return s.activeKeys }
+
 // Ready returns the number of events that are ready for a call, and the number in running calls.
 func (s *Scheduler[E]) Ready() (ready, inCalls int) { return s.ready, s.inCalls }
 
