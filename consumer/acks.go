@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 	"github.com/tenure-go/tenure/internal/redact"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -75,7 +76,9 @@ func (d *delivery[T]) forgetSkips() error {
 	d.window.skipRecords = nil
 
 	for _, record := range records {
-		delete(d.skipped, record.SequenceNumber)
+		number := record.SequenceNumber
+		delete(d.skipped, number)
+		d.window.skipped = seqset.Subtract(d.window.skipped, []seqset.Range{{From: number, To: number}})
 	}
 
 	d.mu.Unlock()
@@ -86,7 +89,7 @@ func (d *delivery[T]) forgetSkips() error {
 // acknowledge settles events, and marks the progress if the oldest one is among them.
 func (d *delivery[T]) acknowledge(settle func(*ackWindow[T])) {
 	// The effect may have been interrupted.
-	if driver.IsCanceled(d.owned) {
+	if driver.IsCanceled(d.ownership.receiver.ctx) {
 		return
 	}
 
@@ -119,7 +122,6 @@ func (d *delivery[T]) advanceWindow() (hasAdvanced bool) {
 		d.failures.skipsInARow = 0
 	}
 
-	d.failures.skipsInARow += w.passUndecodable()
 	d.dateWindow(time.Now())
 
 	return hasAdvanced
@@ -128,7 +130,7 @@ func (d *delivery[T]) advanceWindow() (hasAdvanced bool) {
 // nack has an event skipped if the cause is permanent, and otherwise ends the run.
 func (d *delivery[T]) nack(r rejection[T]) {
 	// A request that was interrupted says nothing about its event.
-	if d.owned.Err() != nil {
+	if d.ownership.receiver.ctx.Err() != nil {
 		return
 	}
 
@@ -148,18 +150,18 @@ func (d *delivery[T]) nack(r rejection[T]) {
 		d.log.Warn("Nack ignored, the event already had an Ack or a Nack", positionField(r.place.position),
 			zap.Error(r.cause))
 	case class != retry.Permanent:
-		d.failAt(r.place.position, r.cause)
+		d.ownership.receiver.fail(d.blame(r.place.position, r.cause))
 	}
 }
 
-// failAt ends the run because of an event.
-func (d *delivery[T]) failAt(at tenure.Position, cause error) {
+// blame logs the failure of an event, and returns the error with which it ends the run.
+func (d *delivery[T]) blame(at tenure.Position, cause error) error {
 	// During a drain, the member does not log why a run has ended.
 	d.log.Warn("event failed (will retry)", positionField(at), zap.Error(cause))
 
 	// The cause is not wrapped. If it matched tenure.ErrOwnershipLost, as the error of a fenced destination may, the
 	// member would take it for its own, and claim the partition again without a backoff.
-	d.run.Abort(&driver.EventError{Event: at, Err: retry.WithClassOf(errors.New(cause.Error()), cause)})
+	return &driver.EventError{Event: at, Err: retry.WithClassOf(errors.New(cause.Error()), cause)}
 }
 
 // skipRejected skips the window's oldest event, which is rejected. It ends the run if that is refused.
@@ -180,7 +182,7 @@ func (d *delivery[T]) skipRejected() error {
 
 	switch {
 	case refusal != nil:
-		d.failAt(r.place.position, refusal)
+		d.run.Abort(d.blame(r.place.position, refusal))
 	case hasAdvanced:
 		d.markSuccess()
 	}
@@ -233,10 +235,15 @@ func overdueError(at tenure.Position, what string, ackWait time.Duration) error 
 	return &driver.EventError{Event: at, Err: redact.Unquoted(text, balancer.ErrStalled)}
 }
 
-// awaitAcks waits until all events that were handed out are acknowledged or skipped. The delivery's loop must have
-// returned.
+// awaitAcks takes over from the delivery's loop. It waits until all events that were handed out are acknowledged or
+// skipped, or the handler's context is canceled.
 func (d *delivery[T]) awaitAcks() error {
+	ctx := d.ownership.receiver.ctx
+
 	for {
+		// This is read first, so that no skip can become due after the last look at the window.
+		isCanceled := driver.IsCanceled(ctx)
+
 		d.mu.Lock()
 		unacknowledged := d.window.size()
 		isSkipDue := d.window.isSkipDue()
@@ -251,19 +258,21 @@ func (d *delivery[T]) awaitAcks() error {
 
 			return nil
 
-		case driver.IsCanceled(d.owned):
-			d.log.Warn("events were not acknowledged, and will repeat", zap.Int("repeated_at_most", unacknowledged))
-			return nil
-
-		case isSkipDue:
+		case isSkipDue && d.owned.Err() == nil:
+			// This happens even after a failure. If each response rejected its first event, and failed its last one, the
+			// partition would otherwise never get past the first.
 			if err := d.skipRejected(); err != nil {
 				return err
 			}
 
+		case isCanceled:
+			d.log.Warn("events were not acknowledged, and will repeat", zap.Int("repeated_at_most", unacknowledged))
+			return nil
+
 		default:
 			select {
 			case <-d.changed:
-			case <-d.owned.Done():
+			case <-ctx.Done():
 			}
 		}
 	}

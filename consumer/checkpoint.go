@@ -145,7 +145,7 @@ func (d *delivery[T]) current() driver.Progress {
 	}
 
 	state := tenure.CheckpointState{
-		Ahead: list, Retries: d.schedule.Retries(), Skips: d.failures.skipsInARow, Blocked: d.readiness.isBlocked,
+		Ahead: list, Retries: d.schedule.Retries(), Skips: d.skipsUpTo(at.SequenceNumber()), Blocked: d.readiness.isBlocked,
 	}
 
 	return driver.Progress{Position: at, State: state}

@@ -270,7 +270,7 @@ func (d *delivery[T]) step() (wait time.Duration, isClosed bool) {
 	}
 
 	if seen.overdue != nil {
-		d.run.Abort(seen.overdue)
+		d.ownership.receiver.fail(seen.overdue)
 	}
 
 	if isIdle {

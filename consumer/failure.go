@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/driver/stall"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
@@ -37,7 +38,7 @@ import (
 // failureState is what a delivery knows about failures, apart from those of single events, which the scheduler has.
 // delivery.mu guards it.
 type failureState struct {
-	skipsInARow int  // since the last success, including those of earlier owners
+	skipsInARow int  // since the last success, including those of earlier owners; see also [delivery.skipsUpTo]
 	isReported  bool // the member was told of a failure or a slow call, which any success may end
 
 	crowdedSince time.Time // see [delivery.describeSkew]
@@ -192,18 +193,28 @@ func (d *delivery[T]) skip(event Event[T], cause error, cover func()) (rejected,
 
 var errOnSkip = errors.New("OnSkip failed")
 
+// skipsUpTo returns the number of events up to a sequence number that were skipped since the last success. Those of a
+// [Loop] count in the stream's order, whenever they were skipped. The caller holds d.mu.
+func (d *delivery[T]) skipsUpTo(number int64) int {
+	return d.failures.skipsInARow + int(seqset.Count(d.window.skipped, -1, number))
+}
+
+// skipsBefore returns the length of the series that the skip of an event would extend. The caller holds d.mu.
+func (d *delivery[T]) skipsBefore(at tenure.Position) int {
+	// A [Loop] may hold the earlier events for minutes. If all undecodable events in that time counted as one series, an
+	// archive would get past only ten of them with each file.
+	if w := &d.window; w.precedes(at) {
+		return int(seqset.Count(w.skipped, w.last.SequenceNumber(), at.SequenceNumber()))
+	}
+
+	return d.skipsUpTo(at.SequenceNumber())
+}
+
 // permitSkip returns the number of events skipped since the last success, or the reason why this one must not be
 // skipped. Its last condition is that the handler's OnSkip succeeds.
 func (d *delivery[T]) permitSkip(event Event[T], cause error) (skips int, rejection error) {
 	d.mu.Lock()
-	skips = d.failures.skipsInARow
-
-	// A [Loop] may hold the earlier events for minutes. If all undecodable events in that time counted as one series, an
-	// archive would get past only ten of them with each file. They join the count once the window has reached them.
-	if w := &d.window; w.precedes(event.Position) {
-		skips = w.skipsBefore(w.to)
-	}
-
+	skips = d.skipsBefore(event.Position)
 	d.mu.Unlock()
 
 	onSkip := d.ownership.handler.onSkip
@@ -248,8 +259,8 @@ func (d *delivery[T]) storeSkip(at tenure.Position, cause error, inARow int, cov
 	// crash would then lose the event without a trace. prepare runs while no other checkpoint can be written, and if this
 	// one fails, the run writes no more.
 	prepare := func() {
-		if w := &d.window; w.precedes(at) {
-			w.undecodable = append(w.undecodable, w.to)
+		if d.ownership.receiver != nil {
+			d.window.addSkipped(at.SequenceNumber())
 		} else {
 			// This is less than inARow if another call has succeeded meanwhile.
 			d.failures.skipsInARow = min(d.failures.skipsInARow+1, inARow)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/driver/stall"
 	"github.com/tenure-go/tenure/internal/record/ledger"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -64,13 +64,12 @@ import (
 // Any other return, even ErrClosed joined with another error, fails the partition. So do a panic, the end of ackWait,
 // and [Received.Nack] with an error that is not permanent. The consumer waits for no acknowledgement, and calls run
 // again with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. A move ends either wait. The
-// partition counts as failing until its oldest event is acknowledged, or it has nothing to do.
+// partition counts as failing until its oldest event is acknowledged, it has nothing to do, or it moves.
 //
 // A failure, a crash or a drain timeout repeats all events from the oldest one that was not acknowledged, even later
 // ones that were. A crash also repeats those that the stored checkpoint did not cover yet: at most one
 // CheckpointInterval's worth, or [Options].CheckpointCount. Receive waits for the checkpoint when either limit is
-// reached, but Ack does not, so the events that run holds at that moment come on top. A failure while a skip is being
-// stored can repeat as much as a crash.
+// reached, but Ack does not, so the events that run holds at that moment come on top.
 //
 // The consumer does not retry a single event. To ignore one, acknowledge it. To skip one and keep a record of that,
 // pass a [tenure.Permanent] error to Nack.
@@ -103,8 +102,9 @@ type Receiver[T any] struct {
 	Partition *Partition
 
 	// These never change.
-	owned    context.Context
-	stopping context.Context // canceled by a drain, and when the handler or the delivery has returned
+	ctx      context.Context   // the handler's; canceled with the ownership's, and by fail
+	stopping context.Context   // canceled with ctx, by a drain, and when the delivery has returned
+	fail     func(cause error) // ends the run once the skips that are due are stored
 
 	// The delivery begins with the first Receive, so that the handler can choose its start before.
 	choice    sync.Mutex      // guards start until wanted is closed
@@ -156,7 +156,7 @@ var errNacked = errors.New("the handler has called Nack with a nil error")
 // elsewhere. So a queue that outlives the function should drop such events, or each restart adds another copy.
 func (e Received[T]) Context() context.Context {
 	if e.delivery != nil {
-		return e.delivery.owned
+		return e.delivery.ownership.receiver.ctx
 	}
 
 	return context.Background()
@@ -168,8 +168,8 @@ func (e Received[T]) Context() context.Context {
 //
 // The position becomes the checkpoint, and is compared with the stream's [Bounds] like any other. So if the partition
 // was recreated, the next event is the first of a new generation, and if it was truncated, it is paused. An operator's
-// reset has no effect on such a handler: to replay events, replace its snapshot. Skipped events stay skipped, even
-// after the position, until "tenure event forget" has removed their records.
+// reset does not move such a handler: to replay events, replace its snapshot. Skipped events after the position stay
+// skipped, unless a reset moves the checkpoint before them, or "tenure event forget" removes their records.
 //
 // A snapshot can pass an event that you have rejected with Nack. If the run ends before that is skipped, or the skip is
 // refused, the event gets neither OnSkip nor a record. So if you need it, save it before the snapshot.
@@ -197,8 +197,13 @@ func (r *Receiver[T]) StartAfter(at tenure.Position) error {
 	}
 
 	// As after a reset, "earliest" is whatever the stream still has, and the events before that are not reported as lost.
-	stored := r.start.State
-	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Skips: stored.Skips, Blocked: stored.Blocked}
+	state := tenure.CheckpointState{Reset: at.SequenceNumber() < 0, Blocked: r.start.State.Blocked}
+
+	// The skips after the position are counted from their records.
+	if at.SequenceNumber() >= r.start.SequenceNumber() {
+		state.Skips = r.start.State.Skips
+	}
+
 	r.start = driver.Progress{Position: at, State: state}
 	return nil
 }
@@ -235,7 +240,7 @@ func (r *Receiver[T]) Receive(ctx context.Context, limit int) ([]Received[T], er
 	for r.stopping.Err() == nil && ctx.Err() == nil {
 		if d := r.delivery.Load(); d != nil {
 			// Err reads the trust clock, so no event is returned after the lease may have expired.
-			if events := d.handOut(limit); len(events) > 0 && r.owned.Err() == nil {
+			if events := d.handOut(limit); len(events) > 0 && r.ctx.Err() == nil {
 				return events, nil
 			}
 		}
@@ -252,7 +257,7 @@ func (r *Receiver[T]) Receive(ctx context.Context, limit int) ([]Received[T], er
 
 	// The reason is not wrapped. If it matched context.DeadlineExceeded, a program would take it for its own timer, and
 	// call Receive forever.
-	if reason := cmp.Or(context.Cause(r.owned), context.Cause(r.stopping)); reason != nil {
+	if reason := cmp.Or(context.Cause(r.ctx), context.Cause(r.stopping)); reason != nil {
 		return nil, fmt.Errorf("%w: %s", ErrClosed, reason.Error())
 	}
 
@@ -275,8 +280,8 @@ func (r *Receiver[T]) AckAll() {
 // It fails if the handler's context is canceled, and any other error, such as [tenure.ErrOwnershipLost], cancels that.
 func (r *Receiver[T]) Checkpoint() error {
 	// There may be nothing to write only because the latest acknowledgements were ignored.
-	if r.owned.Err() != nil {
-		return fmt.Errorf("write a checkpoint: %w", context.Cause(r.owned))
+	if r.ctx.Err() != nil {
+		return fmt.Errorf("write a checkpoint: %w", context.Cause(r.ctx))
 	}
 
 	if d := r.delivery.Load(); d != nil {
@@ -294,53 +299,67 @@ var errLoopReturned = errors.New("the function of Loop returned nil before Recei
 
 // runLoop calls the function of a [Loop], and runs the delivery beside it.
 func (o *ownership[T]) runLoop(stored driver.Progress) error {
+	ctx, cancel := context.WithCancelCause(o.owned)
 	stopping, stop := context.WithCancelCause(o.stopping)
-	defer stop(nil)
+	fail := func(cause error) {
+		cancel(cause)
+		stop(cause)
+	}
+	defer fail(nil)
 
 	o.stopping = stopping
 	o.receiver = &Receiver[T]{
 		Partition: o.partition,
-		owned:     o.owned,
+		ctx:       stall.Checked(ctx, o.owned),
 		stopping:  stopping,
+		fail:      fail,
 		start:     stored,
 		wanted:    make(chan struct{}),
 		available: make(chan struct{}, 1),
 	}
 
-	// If reading fails, the receiver closes although the member does not drain, and the delivery no longer watches
-	// ackWait. Without a timeout of its own, a handler that waits for its destination could keep the partition
-	// forever.
-	timeout := time.AfterFunc(math.MaxInt64, func() { o.run.Abort(balancer.ErrDrainTimeout) })
-	defer timeout.Stop()
+	// After a failure, the receiver closes although the member does not drain, and ackWait no longer applies. Without a
+	// timeout of its own, a handler that waits for its destination could keep the partition forever.
+	defer stall.After(stopping, o.consumer.options.DrainTimeout, func() { o.run.Abort(balancer.ErrDrainTimeout) })()
 
 	delivered := make(chan error, 1)
 	go func() {
-		// If Source.Start calls runtime.Goexit, only the deferred function runs.
+		// If user code calls runtime.Goexit, only the deferred function runs.
 		err := errGoexit
 		defer func() {
-			timeout.Reset(o.consumer.options.DrainTimeout)
 			stop(err)
 			delivered <- err
 		}()
 
 		err = protect(func() error { return o.deliverToReceiver(stored) })
+		stop(err)
+		err = errors.Join(err, o.finishWindow())
 	}()
 
-	err := protect(func() error { return o.handler.loop(o.owned, o.receiver) })
-	wasClosed := stopping.Err() != nil
-	stop(errors.New("the handler has returned"))
-	deliveryErr := <-delivered
-
-	hasFinished := wasClosed && retry.IsOnly(err, ErrClosed)
-	if !hasFinished {
-		return errors.Join(cmp.Or(err, errLoopReturned), deliveryErr)
+	err := protect(func() error { return o.handler.loop(o.receiver.ctx, o.receiver) })
+	if stopping.Err() != nil && retry.IsOnly(err, ErrClosed) {
+		return <-delivered
 	}
 
-	if d := o.receiver.delivery.Load(); d != nil {
-		return errors.Join(deliveryErr, d.awaitAcks())
+	fail(errors.New("the handler has returned"))
+	return errors.Join(cmp.Or(err, errLoopReturned), <-delivered)
+}
+
+// finishWindow deals with the events that the handler still holds when its receiver closes.
+func (o *ownership[T]) finishWindow() error {
+	d := o.receiver.delivery.Load()
+	if d == nil {
+		return nil
 	}
 
-	return deliveryErr
+	err := d.awaitAcks()
+
+	// The function may never return, and the member has yet to learn of its failure.
+	if failure, ok := errors.AsType[*driver.EventError](context.Cause(o.receiver.ctx)); ok {
+		o.run.Abort(failure)
+	}
+
+	return err
 }
 
 // deliverToReceiver runs the delivery, once the handler wants events.

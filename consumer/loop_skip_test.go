@@ -2,14 +2,17 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 )
 
@@ -191,5 +194,91 @@ func TestStartAfter_KeepsSkipsAfterSnapshot(t *testing.T) {
 			require.Equal(t, upTo(10, 0, 5), valuesOf(call.receive(8)))
 			call.result <- errBroken
 		}
+	})
+}
+
+func TestNack_SkipThatIsDueSurvivesFailure(t *testing.T) {
+	t.Parallel()
+
+	for name, fail := range map[string]func(*loopCall, received){
+		"Nack":   func(_ *loopCall, e received) { e.Nack(errBroken) },
+		"return": func(call *loopCall, _ received) { call.result <- errBroken },
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			_, call, calls := w.startLoop(backlog(10), options{})
+			events := call.receive(10)
+
+			// One response rejects two events for good, and asks to send the last one again.
+			events[1].Nack(errRejected)
+			events[4].Nack(errRejected)
+			ack(events[:9]...)
+			fail(call, events[9])
+
+			require.Equal(t, []int64{9}, valuesOf((<-calls).receive(1)))
+			require.Equal(t, []int64{1, 4}, w.skipped())
+		})
+	}
+}
+
+func TestNack_SkipsWhileLastFlushHangs(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		p, call, _ := w.startLoop(backlog(10), options{})
+		events := call.receive(10)
+
+		// The function is still waiting for event 9 when the drain times out.
+		p.cancel()
+		pass(time.Second)
+		events[0].Nack(errRejected)
+		ack(events[:9]...)
+
+		require.ErrorIs(t, p.stop(), balancer.ErrDrainTimeout)
+		require.EqualValues(t, 8, w.checkpoint().SequenceNumber)
+	})
+}
+
+func TestLoop_RestartsSkipNoFurtherUndecodableEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// Event 0 always fails, and none of the others can be decoded.
+		h := consumer.Loop(ackWait, w.shipping(func(e received) { e.Nack(errBroken) }))
+		w.start(backlog(100, undecodableFrom(1, 99, errRejected)), h, options{})
+
+		pass(time.Minute)
+		require.Equal(t, between(1, 10), w.skipped())
+	})
+}
+
+func TestStartAfter_RestartsSkipNoFurtherEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// Each run acknowledges event 0 again, and rejects all others.
+		ship := w.shipping(rejecting(errRejected, func(n int64) bool { return n > 0 }))
+		w.start(backlog(100), consumer.Loop(ackWait, func(ctx context.Context, r *receiver) error {
+			return errors.Join(r.StartAfter(tenure.Earliest()), ship(ctx, r))
+		}), options{})
+
+		pass(time.Minute)
+		require.Equal(t, between(1, 10), w.skipped())
+	})
+}
+
+// flakyAt makes every second read of an event fail, beginning with the first.
+func flakyAt(n int64) func(*event) {
+	var reads atomic.Int64
+
+	return func(e *event) {
+		if e.Value == n && reads.Add(1)%2 == 1 {
+			e.Err = errBroken
+		}
+	}
+}
+
+func TestLoop_ReplayRetriesEventWithRecord(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// Event 2 was skipped. While it is replayed, the schema registry fails once.
+		w.rewrite(1)
+		w.skip(2)
+		w.reset(tenure.Earliest())
+
+		_, call, _ := w.startLoop(backlog(5, flakyAt(2)), options{})
+		require.Equal(t, upTo(4), valuesOf(call.receive(4)))
 	})
 }

@@ -174,3 +174,12 @@ func TestLoop_FailureThatIsJoinedWithStopIsLogged(t *testing.T) {
 		})
 	}
 }
+
+func TestAckWait_RecoveryOfReaderEndsNoFailure(t *testing.T) {
+	simulate(t, func(_ *testing.T, w *world) {
+		w.start(backlog(10, flakyAt(5)), consumer.Loop(time.Minute, w.shipping(func(received) {})), options{})
+
+		pass(90 * time.Second)
+		w.requireBlamed(0, "not acknowledged")
+	})
+}

@@ -234,7 +234,7 @@ func (f *filler[T]) readPages(ctx context.Context, cancel context.CancelCauseFun
 			return err
 		}
 
-		if err := f.retries.whileThrottled(ctx, func() error { return f.checkPage(ctx, &page) }); err != nil {
+		if err := f.confirmPage(ctx, &page); err != nil {
 			return err
 		}
 

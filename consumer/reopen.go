@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -26,7 +27,9 @@ type readRetries struct {
 
 	backoff  *retry.Backoff
 	failures int       // since the last success
-	began    time.Time // of the latest reader's attempt, or zero
+	began    time.Time // of the latest attempt, or zero
+
+	isThrottled atomic.Bool // it is waiting as the stream has asked; any goroutine may read this
 }
 
 func newReadRetries(p *Partition, report func(driver.FailureReport)) *readRetries {
@@ -55,6 +58,9 @@ func (r *readRetries) await(ctx context.Context, err error) error {
 
 	// A stream that requests a delay is being throttled, which is no failure.
 	_, delay := retry.ClassOf(err)
+	r.isThrottled.Store(delay > 0)
+	defer r.isThrottled.Store(false)
+
 	if delay == 0 {
 		r.failures++
 		delay = r.backoff.Next()
@@ -64,6 +70,7 @@ func (r *readRetries) await(ctx context.Context, err error) error {
 		}
 	}
 
+	r.began = time.Now().Add(delay)
 	r.partition.log.Warn("reading failed (will retry)", zap.Duration("retry_in", delay), zap.Error(err))
 	return retry.Sleep(ctx, delay)
 }

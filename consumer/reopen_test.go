@@ -324,7 +324,7 @@ func quota(period time.Duration) func() error {
 func TestRead_ProgressesUnderRateLimit(t *testing.T) {
 	t.Parallel()
 
-	for _, period := range []time.Duration{time.Second, time.Minute} {
+	for _, period := range []time.Duration{time.Second, 5 * time.Second, time.Minute} {
 		subtest(t, period.String(), func(t *testing.T, w *world) {
 			// Open, Read and Bounds all use the same quota.
 			request := quota(period)
@@ -372,5 +372,24 @@ func TestRead_ResumesSoonAfterLongBlock(t *testing.T) {
 
 		isUp.Store(true)
 		require.Less(t, w.awaitHandled(10), 2*time.Minute)
+	})
+}
+
+func TestRead_KeepsPageWhileBoundsFail(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The API rejects a request that directly follows a read, and names no delay.
+		var hasRead atomic.Bool
+		s := stating{backlog(10, func(*event) { hasRead.Store(true) }), func(source *consumer.Source) {
+			source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
+				if hasRead.Swap(false) {
+					return consumer.Bounds{}, errBroken
+				}
+
+				return consumer.Bounds{Earliest: tenure.Earliest(), Latest: tenure.At(9)}, nil
+			}
+		}}
+
+		w.start(s, w.each(nil), options{})
+		require.Less(t, w.awaitHandled(10), 10*time.Second)
 	})
 }

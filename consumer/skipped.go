@@ -42,6 +42,10 @@ func (d *delivery[T]) loadSkipped() {
 			// This event may be delivered again. Its record is kept without the error, which may be 1 KiB.
 			event.Error = ""
 			d.skipped[event.SequenceNumber] = append(d.skipped[event.SequenceNumber], event)
+
+			if d.ownership.receiver != nil {
+				d.window.addSkipped(event.SequenceNumber)
+			}
 		}
 	}
 }

@@ -114,7 +114,8 @@ type Source struct {
 	// generation.
 	//
 	// It is called before each Open, after each page, every 30 s, and to measure the lag. It delays every handover, so it
-	// should take one round trip. ctx is canceled after 30 s. Errors are handled as for [Reader.Read].
+	// should take one round trip. ctx is canceled after 30 s. Errors are handled as for [Reader.Read], except that a
+	// page with events is kept. The calls on the timer pause while the reader waits for a [tenure.RetryAfter].
 	//
 	// The result must not be older than the call. A cache or a replica that lags looks like a truncation.
 	Bounds func(ctx context.Context, partition string) (Bounds, error)

@@ -141,24 +141,6 @@ func (d *delivery[T]) undecodableFailed() error {
 	event := u.event
 	verdict := u.verdict
 	u.verdict = nil
-
-	cover := func() {
-		d.schedule.EndPage(event.Position)
-		d.buffer.lastEvent = event.Position
-		d.undecodable = nil
-	}
-
-	// A [Loop] skips such an event while earlier ones are not acknowledged yet, so a restart reads it again. If it counted
-	// again, restarts would reach MaxConsecutiveSkips.
-	if _, wasSkipped := d.skipped[u.number()]; wasSkipped && d.ownership.receiver != nil {
-		cover()
-		d.progress.hasNewPage = true
-		d.mu.Unlock()
-
-		verdict <- time.Time{}
-		return nil
-	}
-
 	d.mu.Unlock()
 
 	// While the filler waits for the verdict, only this goroutine uses u.attempts.
@@ -170,10 +152,7 @@ func (d *delivery[T]) undecodableFailed() error {
 	}
 
 	if class != retry.Transient && d.mustSkip(class, u.attempts) {
-		stopTiming := d.run.Time(driver.Timed{Began: time.Now(), Event: event.Position})
-		rejected, err := d.skip(event, cause, cover)
-		stopTiming()
-
+		rejected, err := d.skipUndecodable(event, cause)
 		if rejected == nil {
 			// If the skip was not stored, the run is over, and the filler must not move past the event.
 			if err == nil && d.owned.Err() == nil {
@@ -206,4 +185,33 @@ func (d *delivery[T]) undecodableFailed() error {
 
 	verdict <- rereadAt
 	return nil
+}
+
+// skipUndecodable is [delivery.skip] for an event that has never entered the scheduler.
+func (d *delivery[T]) skipUndecodable(event Event[T], cause error) (rejected, err error) {
+	cover := func() {
+		d.schedule.EndPage(event.Position)
+		d.buffer.lastEvent = event.Position
+		d.undecodable = nil
+	}
+
+	// A [Loop] skips such an event while earlier ones are not acknowledged yet, so a restart reads it again. It has had
+	// its OnSkip, and has its record.
+	d.mu.Lock()
+	wasSkipped := seqset.Has(d.window.skipped, event.Position.SequenceNumber())
+	if wasSkipped {
+		cover()
+		d.progress.hasNewPage = true
+	}
+
+	d.mu.Unlock()
+
+	if wasSkipped {
+		return nil, nil
+	}
+
+	stopTiming := d.run.Time(driver.Timed{Began: time.Now(), Event: event.Position})
+	defer stopTiming()
+
+	return d.skip(event, cause, cover)
 }

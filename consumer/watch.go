@@ -93,6 +93,22 @@ func (f *filler[T]) locate(ctx context.Context) error {
 	return f.add(nil, bounds.Earliest.WithGeneration(f.generation))
 }
 
+// confirmPage repeats [filler.checkPage] until the bounds arrive. If a failure dropped the page, a rate limit that
+// always rejects the second of two requests would let no event through.
+func (f *filler[T]) confirmPage(ctx context.Context, page *Page[T]) error {
+	for {
+		err := f.retries.whileThrottled(ctx, func() error { return f.checkPage(ctx, page) })
+		if err == nil || len(page.Events) == 0 {
+			return err
+		}
+
+		f.delivery.streamFailed()
+		if err := f.retries.await(ctx, err); err != nil {
+			return err
+		}
+	}
+}
+
 // checkPage checks the bounds after a page has arrived, and before it is used. It may raise the page's Expired.
 func (f *filler[T]) checkPage(ctx context.Context, page *Page[T]) error {
 	end := page.end()
@@ -161,7 +177,6 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 			interval = settleTime
 		}
 
-		// If a rate limit has delayed the reader too, that gets the first request afterwards.
 		if err := retry.Sleep(ctx, requested+interval); err != nil {
 			return err
 		}
@@ -173,6 +188,11 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 		// An event hub needs no request while its events flow: its reader notices all that can happen to it.
 		isFlowing := f.neverTruncated && f.source.ChecksGeneration && !isWaiting
 		if isFlowing && f.delivery.run.HasBeenReady() {
+			continue
+		}
+
+		// If we took each request that a rate limit allows, the reader would never get one.
+		if f.retries.isThrottled.Load() {
 			continue
 		}
 

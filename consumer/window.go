@@ -28,9 +28,9 @@ type ackWindow[T any] struct {
 	settled  []settledRange // ascending, and never adjacent
 	rejected []rejection[T] // ascending
 
-	// undecodable has an entry for each event after the one at from that was skipped without being received. The entry is
-	// the index of the next event.
-	undecodable []int
+	// skipped is the sequence numbers of the skipped events after the last acknowledged one that the window has passed,
+	// or after the run's start. It includes those that earlier runs have skipped.
+	skipped []seqset.Range
 
 	skipRecords []groups.SkippedEvent // of the next events, which wait until they are deleted
 
@@ -139,6 +139,7 @@ func (w *ackWindow[T]) passAcknowledged() bool {
 		w.moveTo(w.rejected[0].place.index, w.rejected[0].place.previous)
 	}
 
+	w.skipped = endingAfter(w.before, w.skipped)
 	return true
 }
 
@@ -154,6 +155,7 @@ func (w *ackWindow[T]) passRejected() {
 func (w *ackWindow[T]) moveTo(index int, before tenure.Position) {
 	w.from = index
 	w.before = before
+	w.numbers = endingAfter(before, w.numbers)
 	w.waitingSince = time.Time{}
 
 	switch {
@@ -164,29 +166,22 @@ func (w *ackWindow[T]) moveTo(index int, before tenure.Position) {
 	default:
 		w.settled = w.settled[1:]
 	}
+}
 
-	for len(w.numbers) > 0 && w.numbers[0].To <= before.SequenceNumber() {
-		w.numbers = w.numbers[1:]
+// endingAfter drops the ranges that end at a position or before it.
+func endingAfter(at tenure.Position, ranges []seqset.Range) []seqset.Range {
+	for len(ranges) > 0 && ranges[0].To <= at.SequenceNumber() {
+		ranges = ranges[1:]
 	}
+
+	return ranges
 }
 
-// skipsBefore returns how many undecodable events were skipped directly before the event at an index.
-func (w *ackWindow[T]) skipsBefore(index int) int {
-	first, _ := slices.BinarySearch(w.undecodable, index)
-	end, _ := slices.BinarySearch(w.undecodable, index+1)
-
-	return end - first
-}
-
-// passUndecodable forgets the undecodable events that the window has reached. It returns how many of them directly
-// precede its start.
-func (w *ackWindow[T]) passUndecodable() (skips int) {
-	skips = w.skipsBefore(w.from)
-
-	end, _ := slices.BinarySearch(w.undecodable, w.from+1)
-	w.undecodable = w.undecodable[end:]
-
-	return skips
+// addSkipped records that an event is skipped.
+func (w *ackWindow[T]) addSkipped(number int64) {
+	if !seqset.Has(w.skipped, number) {
+		w.skipped = seqset.Add(w.skipped, number)
+	}
 }
 
 // precedes reports whether the window has events, which all come before a position.

@@ -32,6 +32,8 @@ func notRunHere() map[string]string {
 		"etcdctl alarm list":                inDeploy,
 		"etcdctl endpoint status --cluster": inDeploy,
 
+		"Pause these partitions, run the command again for them, and resume them:": "see TestRewrite_AgainstBusyOwner",
+
 		"ulimit -n": "only root can raise the limit again once a test has lowered it",
 		"Workers must report both sequence_number and offset. Delete these checkpoints, or set each:": "it needs a hub",
 	}
@@ -126,6 +128,19 @@ func changeCases() map[string]func(*situation) {
 
 			s.follow(reset, "tenure partition pause")
 			require.Contains(s.t, s.output(reset), "To undo")
+		},
+		"truncation of an owned partition": func(s *situation) {
+			const truncate = "checkpoint truncate orders/billing 0 --after -1"
+			s.consume(func(context.Context, consumer.Event[string]) error { return nil })
+			s.awaitRecord("checkpoint/0", "sequence_number")
+
+			s.follow(truncate, "tenure partition pause")
+			require.Contains(s.t, s.output(truncate), "To undo")
+		},
+		"skip of an event that blocks nothing": func(s *situation) {
+			s.put("checkpoint/0", `{"sequence_number":812}`)
+			require.Contains(s.t, s.follow("event skip orders/billing 0 900", "tenure partition show"), "812")
+			require.Contains(s.t, s.follow("event skip orders/billing 0 800", "tenure partition show"), "812")
 		},
 		"changes that would drop an offset": func(s *situation) {
 			s.put("checkpoint/0", `{"sequence_number":812,"offset":"a"}`)

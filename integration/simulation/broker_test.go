@@ -575,6 +575,12 @@ func (r *reader) deliver(e *event) delivered {
 		}
 	}
 
+	// Even after a reset, a Loop passes an event that has a record without another OnSkip.
+	if r.stream.m.program.isLoop() && e.isUndecodable && e.state == statePending && e.log.hasSkipRecord(e) {
+		e.state = stateSkipped
+		e.settled = outcome{r.stream.m.process, e.log.world().now()}
+	}
+
 	// Receive deletes the record of a skip before it returns the event.
 	if r.stream.m.program.isLoop() && !e.isUndecodable {
 		e.log.succeeded[tenure.At(e.number).WithGeneration(*r.run.stamp)] = true

@@ -37,7 +37,6 @@ var (
 	limitRestart     = limit{"restart", "consumer/stream.go", "from its checkpoint with a backoff of up to a minute"}
 	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "events from the oldest one that was not acknowledged"}
 	limitLoopDelay   = limit{"delay of a Loop", "consumer/loop.go", "A move ends either wait"}
-	limitLoopSkip    = limit{"interrupted skip", "consumer/loop.go", "A failure while a skip is being stored"}
 	limitTakenBack   = limit{"taken back", "docs/exactly-once.md", "changes or takes back a `--reapply`"}
 	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
 	limitRewind      = limit{"rewind", "internal/driver/ledger.go", "after all other calls have returned"}
@@ -52,7 +51,6 @@ func (p *partition) mayForget(o outcome, storedWithin time.Duration) bool {
 
 	return w.excuses(limitCrash, o.by.isDead() && o.by.stoppedAt <= to) ||
 		w.excuses(limitLostLease, o.by.faults.overlap(o.at, to) || w.etcdFaults.overlap(o.at, to)) ||
-		w.excuses(limitLoopSkip, p.interruptedSkips.overlap(o.at, to)) ||
 		w.excuses(limitForce, p.takenAway.overlap(o.at, to)) ||
 		w.excuses(limitRestore, w.rolledBack.overlap(o.at, to))
 }

@@ -95,11 +95,10 @@ type partition struct {
 	abortedAt time.Duration // when a call that ignores its deadline has last ended its run, or will; or 0
 	handover  *handover     // the latest one, or nil
 
-	fence            int64 // Its destination rejects calls with a lower token.
-	takenAway        spans // by an operator
-	interruptedSkips spans // by the failure of a Loop
-	editedAt         int64 // the revision of the snapshot from which an operator has last changed its checkpoint
-	calls            []*call
+	fence     int64 // Its destination rejects calls with a lower token.
+	takenAway spans // by an operator
+	editedAt  int64 // the revision of the snapshot from which an operator has last changed its checkpoint
+	calls     []*call
 
 	// One of these is set, or none.
 	log  *eventLog

@@ -34,8 +34,7 @@ type loop struct {
 	held       []*heldEvent  // from the oldest one that is not acknowledged
 	advancedAt time.Duration // when that has last changed, or the call began
 
-	skipsInARow int           // of the events that it has rejected
-	skippedAt   time.Duration // of any event, or 0
+	skipsInARow int // of the events that it has rejected
 
 	failedAt time.Duration // when the function has returned the error of a request, or 0
 	delay    time.Duration // that this has requested
@@ -94,10 +93,6 @@ func (lp *loop) failed(err error) {
 		_, lp.delay = retry.ClassOf(err)
 		lp.failedAt = w.now()
 		w.after(time.Second+w.requests(), lp.failedLoopsAreCanceled)
-
-		if lp.skippedAt > 0 && w.now()-lp.skippedAt <= w.requests() {
-			lp.log.p.interruptedSkips.add(lp.skippedAt, w.now()-lp.skippedAt)
-		}
 	}
 }
 
@@ -187,7 +182,6 @@ func (lp *loop) nack(e *heldEvent, err error) error {
 
 // skipped updates the model after OnSkip.
 func (lp *loop) skipped(e *event) {
-	lp.skippedAt = lp.world().now()
 	if !lp.holds(e) {
 		return
 	}
@@ -197,7 +191,7 @@ func (lp *loop) skipped(e *event) {
 	lp.log.consecutiveSkipsAreLimited(lp.skipsInARow)
 
 	lp.held = lp.held[1:]
-	lp.advancedAt = lp.skippedAt
+	lp.advancedAt = lp.world().now()
 	lp.advance()
 }
 

@@ -172,6 +172,11 @@ func (s *Scheduler[E]) mayJoin(c *Call[E], e *event[E]) bool {
 	}
 
 	// The list is full. But an event that directly follows the call's last one only extends that event's range.
+	return c.endsBefore(e)
+}
+
+// endsBefore reports whether an event directly follows the call's last one.
+func (c *Call[E]) endsBefore(e *event[E]) bool {
 	return len(c.events) > 0 && e.prev == c.events[len(c.events)-1]
 }
 
@@ -251,14 +256,14 @@ func (s *Scheduler[E]) take(c *Call[E], e *event[E], limit int) int {
 		c.events = c.one[:0]
 	}
 
-	c.events = append(c.events, e)
-
 	// With a single key, no event passes another, so none adds a range.
-	if s.config.Concurrency > 1 {
+	if s.config.Concurrency > 1 && !c.endsBefore(e) {
 		growth := rangeBytes(e)
 		c.growth += growth
 		s.runningGrowth += growth
 	}
+
+	c.events = append(c.events, e)
 
 	e.key.inCall++
 	e.key.state = keyCalled
