@@ -64,7 +64,8 @@ import (
 // Any other return, even ErrClosed joined with another error, fails the partition. So do a panic, the end of ackWait,
 // and [Received.Nack] with an error that is not permanent. The consumer waits for no acknowledgement, and calls run
 // again with a backoff of up to a minute, or after the delay of a [tenure.RetryAfter]. A move ends either wait. The
-// partition counts as failing until its oldest event is acknowledged, it has nothing to do, or it moves.
+// partition counts as failing until its oldest event is acknowledged, it has nothing to do, or it moves. The
+// report can outlast that by up to a minute.
 //
 // A failure, a crash or a drain timeout repeats all events from the oldest one that was not acknowledged, even later
 // ones that were. A crash also repeats those that the stored checkpoint did not cover yet: at most one
@@ -72,7 +73,8 @@ import (
 // reached, but Ack does not, so the events that run holds at that moment come on top.
 //
 // The consumer does not retry a single event. To ignore one, acknowledge it. To skip one and keep a record of that,
-// pass a [tenure.Permanent] error to Nack.
+// pass a [tenure.Permanent] error to Nack. If a reset delivers a skipped event again, its record is deleted before
+// Receive returns it, so save the output of "tenure event list" first.
 //
 // # Options
 //

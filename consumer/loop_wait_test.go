@@ -49,7 +49,7 @@ func TestAckWait_NamesOldestEvent(t *testing.T) {
 
 		pass(2 * time.Second)
 		require.ErrorIs(t, context.Cause(call.ctx), balancer.ErrStalled)
-		w.requireBlamed(40, "event 40: not acknowledged within the Loop's ackWait of 2m0s")
+		w.requireBlamed(40, "not acknowledged within the Loop's ackWait of 2m0s")
 	})
 }
 
