@@ -57,7 +57,7 @@ func (d *delivery[T]) handOut(limit int) []Received[T] {
 
 	received := make([]Received[T], len(call.Events))
 	for i, e := range call.Events {
-		received[i] = Received[T]{Event: e, delivery: d, place: w.add(e.Position)}
+		received[i] = Received[T]{Event: e, delivery: d, place: w.add(e.Position, e.Time)}
 	}
 
 	d.schedule.Succeeded(call)
@@ -115,8 +115,10 @@ func (d *delivery[T]) acknowledge(settle func(*ackWindow[T])) {
 func (d *delivery[T]) advanceWindow() (hasAdvanced bool) {
 	w := &d.window
 
+	from := w.from
 	hasAdvanced = w.passAcknowledged()
 	if hasAdvanced {
+		d.consumer.meters.succeeded.Add(float64(w.from - from))
 		d.progress.handled = w.from
 		d.readiness.hasMovedOn = true
 		d.failures.skipsInARow = 0
@@ -145,11 +147,14 @@ func (d *delivery[T]) nack(r rejection[T]) {
 
 	d.mu.Unlock()
 
-	switch {
-	case isSettled:
+	if isSettled {
 		d.log.Warn("Nack ignored, the event already had an Ack or a Nack", positionField(r.place.position),
 			zap.Error(r.cause))
-	case class != retry.Permanent:
+		return
+	}
+
+	d.consumer.meters.failed.Inc()
+	if class != retry.Permanent {
 		d.ownership.receiver.fail(d.blame(r.place.position, r.cause))
 	}
 }

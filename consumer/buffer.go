@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"math"
+	"time"
 
 	"github.com/tenure-go/tenure"
 )
@@ -15,6 +16,9 @@ type bufferState struct {
 	accounted int64 // the delivery's part of Consumer.buffered
 
 	lastEvent tenure.Position // of the latest event, or where reading started; the next Event.Gap counts from here
+
+	// The Time of the latest event, and when it was read.
+	lastTime, lastReadAt time.Time
 
 	// highest is the highest number of the origin, and of the events that were dropped behind an undecodable one.
 	highest int64

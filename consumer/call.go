@@ -253,6 +253,7 @@ func (d *delivery[T]) needsLoop() bool {
 func (d *delivery[T]) countSuccess(call *schedule.Call[Event[T]]) {
 	d.schedule.Succeeded(call)
 	d.progress.handled += len(call.Events)
+	d.consumer.meters.countCall(call.Began, len(call.Events), nil)
 
 	d.failures.skipsInARow = 0
 	d.readiness.hasMovedOn = true

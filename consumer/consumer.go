@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
@@ -18,7 +17,6 @@ import (
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/driver/stall"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/redact"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -30,10 +28,7 @@ type Consumer struct {
 	member  *balancer.Member
 	source  Source
 	options Options
-
-	// Metrics.
-	missed     *prometheus.CounterVec
-	duplicates prometheus.Counter
+	meters  meters
 
 	// The state of [Partition.FailConsumer].
 	failed  context.Context // canceled by fail
@@ -51,28 +46,16 @@ type Consumer struct {
 	hung        stall.Hung
 }
 
-// Values of the label "reason" of tenure_events_missed_total.
-const (
-	missedExpired = "expired"
-	missedSkipped = "skipped"
-)
-
 // New validates its arguments and returns a consumer. It does no I/O. options may be nil.
 //
 // Errors: [tenure.ErrInvalidArgument], listing every invalid argument.
 func New[T any](etcd *clientv3.Client, stream Stream[T], handler Handler[T], options *Options) (*Consumer, error) {
 	problems := new(validate.Problems)
 	c := &Consumer{
-		source:  sourceOf(stream, problems),
-		options: options.withDefaults(handler.size, problems),
-		pool:    new(sync.Pool),
-		missed: metrics.Counters("tenure_events_missed_total",
-			"Events that no handler receives: they expired before they were handled, or were skipped.",
-			"reason", missedExpired, missedSkipped),
-		duplicates: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tenure_events_duplicate_total",
-			Help: "Events that arrived again and were omitted, because a database has recorded them as applied.",
-		}),
+		source:      sourceOf(stream, problems),
+		options:     options.withDefaults(handler.size, problems),
+		pool:        new(sync.Pool),
+		meters:      newMeters(),
 		readerEnded: make(chan struct{}, 1),
 	}
 
@@ -106,6 +89,7 @@ func New[T any](etcd *clientv3.Client, stream Stream[T], handler Handler[T], opt
 	drive.HandlesAhead = true
 	drive.ReportsFailures = true
 	drive.Consumer = true
+	drive.Hold = max(handler.ackWait, handler.wait)
 	drive.Sparse = !c.source.Dense && c.options.BalanceBy != balancer.ByLoad
 	drive.Partitions = func(ctx context.Context, records *groups.Store) ([]string, error) {
 		ids, err := c.source.Partitions(ctx)
@@ -248,14 +232,6 @@ func (c *Consumer) Alive(ctx context.Context) error {
 	}
 
 	return err
-}
-
-// Metrics is [balancer.Member.Metrics], with counters of skipped, expired and duplicate events.
-func (c *Consumer) Metrics() prometheus.Collector { //nolint:ireturn // Registries take this interface.
-	labels := prometheus.Labels{"group": c.source.Group.String()}
-	own := prometheus.WrapCollectorWith(labels, metrics.Set{c.missed, c.duplicates})
-
-	return metrics.Set{c.member.Metrics(), own}
 }
 
 // signal does a non-blocking send on c, which must have a capacity of 1.

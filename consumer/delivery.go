@@ -174,6 +174,9 @@ func (d *delivery[T]) deliver(handle func(ctx context.Context, events []Event[T]
 		r.delivery.Store(d)
 	}
 
+	d.run.SetBehind(d.behind)
+	defer d.leaveBehind()
+
 	return d.loop()
 }
 

@@ -50,6 +50,7 @@ type failureState struct {
 // partition must stop.
 func (d *delivery[T]) callFailed(call *schedule.Call[Event[T]], cause error) error {
 	class, delay := retry.ClassOf(cause)
+	d.consumer.meters.countCall(call.Began, len(call.Events), cause)
 
 	// The scheduler splits the batch or sets the time of the retry. attempts is 0 unless this call counts as one.
 	d.mu.Lock()
@@ -186,7 +187,8 @@ func (d *delivery[T]) skip(event Event[T], cause error, cover func()) (rejected,
 		return nil, err
 	}
 
-	d.consumer.missed.WithLabelValues(missedSkipped).Inc()
+	d.consumer.meters.skipped.Inc()
+	d.consumer.meters.missed.WithLabelValues(missedSkipped).Inc()
 	d.log.Warn("event skipped", positionField(event.Position), zap.Error(cause))
 	return nil, nil
 }

@@ -149,7 +149,7 @@ func (f *filler[T]) reportExpired(events int64) {
 	if lost := seqset.Count(missing, last, last+events); lost > 0 {
 		loglimit.Off(f.log).Warn("events have expired before they were handled", zap.Int64("after", last),
 			zap.Int64("events", lost), zap.String("remedy", "a longer retention, or more consumers"))
-		d.consumer.missed.WithLabelValues(missedExpired).Add(float64(lost))
+		d.consumer.meters.missed.WithLabelValues(missedExpired).Add(float64(lost))
 	}
 }
 
@@ -219,6 +219,9 @@ func (f *filler[T]) receive(events []Event[T]) {
 		d.buffer.lastEvent = e.Position
 		totalSize += size
 	}
+
+	d.buffer.lastTime = events[len(events)-1].Time
+	d.buffer.lastReadAt = now
 
 	// An estimate that is too low overfills the buffer. So it rises immediately, and decays slowly.
 	average := totalSize / int64(len(events))

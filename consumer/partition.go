@@ -49,7 +49,7 @@ func (p *Partition) HasOutsideOwners() bool {
 // it has omitted because they are already applied. A number below 1 is ignored.
 func (p *Partition) CountDuplicates(events int) {
 	if p.consumer != nil && events > 0 {
-		p.consumer.duplicates.Add(float64(events))
+		p.consumer.meters.duplicates.Add(float64(events))
 	}
 }
 

@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -25,6 +26,10 @@ type Event[T any] struct {
 
 	// Key groups events that must be processed in order, see [Options].Concurrency. An empty key imposes no order.
 	Key string
+
+	// Time is when the broker received the event. It is optional, and only yields the lag in seconds: the age of a
+	// partition's oldest unhandled event. That compares the broker's clock with this machine's, so nothing depends on it.
+	Time time.Time
 
 	// Partition is set by the consumer.
 	Partition *Partition

@@ -143,6 +143,8 @@ func (d *delivery[T]) undecodableFailed() error {
 	u.verdict = nil
 	d.mu.Unlock()
 
+	d.consumer.meters.failed.Inc()
+
 	// While the filler waits for the verdict, only this goroutine uses u.attempts.
 	cause := d.excuse(event.Err)
 	class, delay := retry.ClassOf(cause)

@@ -23,6 +23,7 @@ type ackWindow[T any] struct {
 	before  tenure.Position // where reading would resume with the event at from
 	last    tenure.Position // of the event before to
 	numbers []seqset.Range  // the sequence numbers of the events
+	times   []datedIndex    // of the event at from or an earlier one, and of each later one with another second
 	ahead   []seqset.Range  // the events that earlier owners had handled when the window was last empty
 
 	settled  []settledRange // ascending, and never adjacent
@@ -35,6 +36,12 @@ type ackWindow[T any] struct {
 	skipRecords []groups.SkippedEvent // of the next events, which wait until they are deleted
 
 	waitingSince time.Time // since when the handler owes an acknowledgement or a Receive, or zero
+}
+
+// datedIndex is the Time of the event at an index.
+type datedIndex struct {
+	index int
+	time  time.Time
 }
 
 // settledRange is consecutive events that are settled.
@@ -65,7 +72,11 @@ func (w *ackWindow[T]) oldest() tenure.Position {
 }
 
 // add appends an event.
-func (w *ackWindow[T]) add(at tenure.Position) place {
+func (w *ackWindow[T]) add(at tenure.Position, published time.Time) place {
+	if n := len(w.times); n == 0 || published.Unix() != w.times[n-1].time.Unix() {
+		w.times = append(w.times, datedIndex{index: w.to, time: published})
+	}
+
 	added := place{index: w.to, previous: w.last, position: at}
 
 	w.to++
@@ -157,6 +168,10 @@ func (w *ackWindow[T]) moveTo(index int, before tenure.Position) {
 	w.before = before
 	w.numbers = endingAfter(before, w.numbers)
 	w.waitingSince = time.Time{}
+
+	for len(w.times) > 1 && w.times[1].index <= index {
+		w.times = w.times[1:]
+	}
 
 	switch {
 	case w.settled[0].to > index:

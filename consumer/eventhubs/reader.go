@@ -239,6 +239,10 @@ func (r *reader) eventOf(received *azeventhubs.ReceivedEventData) Event {
 		Position: tenure.At(received.SequenceNumber).WithOffset(received.Offset).WithGeneration(r.generation),
 	}
 
+	if received.EnqueuedTime != nil {
+		event.Time = *received.EnqueuedTime
+	}
+
 	switch reason := amqpcompat.Undecodable(received.SystemProperties); {
 	case reason != "" && r.stream.options.SkipUndecodable:
 		event.Err = tenure.Permanent(fmt.Errorf("%w: %s", ErrUndecodable, reason))

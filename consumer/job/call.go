@@ -25,6 +25,7 @@ func (r *partRun) call(step stepFunc, part Part) (to tenure.Position, done bool,
 		return to, false, context.Cause(owned)
 	}
 
+	began := time.Now()
 	err = r.watch(goCall(func() (err error) {
 		to, done, err = step(owned, part, r.position())
 		return err
@@ -36,6 +37,7 @@ func (r *partRun) call(step stepFunc, part Part) (to tenure.Position, done bool,
 		return tenure.Position{}, false, context.Cause(owned)
 	}
 
+	r.job.calls.Observe(time.Since(began).Seconds())
 	return to, done, err
 }
 

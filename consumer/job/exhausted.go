@@ -95,6 +95,7 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 	}
 
 	recorded, err := parts[0].run.Records.RecordFailed(ctx, failed)
+	j.outcomes.WithLabelValues(partFailed).Add(float64(len(recorded)))
 
 	// A blocked log delays its caller, so the mutex must not be held.
 	for _, f := range recorded {

@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/redact"
 	"github.com/tenure-go/tenure/internal/validate"
 )
@@ -36,6 +37,10 @@ type Job struct {
 	handler Handler
 	options Options
 	log     *zap.Logger
+
+	// Metrics.
+	outcomes *prometheus.CounterVec
+	calls    prometheus.Histogram
 
 	stopping context.Context // canceled with the context of Run
 	stop     context.CancelFunc
@@ -104,6 +109,11 @@ func New(
 		wake:           make(chan struct{}, 1),
 		exhaustedParts: make(map[string]exhaustedPart),
 		endings:        newEndings(),
+
+		calls: metrics.NewCallDurations(),
+		outcomes: metrics.Counters("tenure_parts_total",
+			"Parts by outcome in this process: done, retried after a failed attempt, or failed permanently.",
+			"outcome", partDone, partRetried, partFailed),
 	}
 
 	j.stopping, j.stop = context.WithCancel(context.Background())
@@ -153,8 +163,19 @@ func (j *Job) Ready() error {
 // Alive is [balancer.Member.Alive]. Permanently failed parts do not make it fail, because a restart would retry them.
 func (j *Job) Alive(ctx context.Context) error { return j.member.Alive(ctx) }
 
-// Metrics returns the Prometheus metrics of the job's member. It can be called before Run.
-func (j *Job) Metrics() prometheus.Collector { return j.member.Metrics() } //nolint:ireturn // Registries take it.
+// Values of the label "outcome" of tenure_parts_total.
+const (
+	partDone    = "done"
+	partRetried = "retried"
+	partFailed  = "failed"
+)
+
+// Metrics is [balancer.Member.Metrics], with the duration of calls, and a counter of parts by outcome. It can be called
+// before Run.
+func (j *Job) Metrics() prometheus.Collector { //nolint:ireturn // Registries take this interface.
+	own := prometheus.WrapCollectorWith(prometheus.Labels{"group": j.group.String()}, metrics.Set{j.outcomes, j.calls})
+	return metrics.Set{j.member.Metrics(), own}
+}
 
 // Run works until every part is done, by any process, and returns nil. It can be called only once.
 //

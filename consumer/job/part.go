@@ -233,6 +233,7 @@ func (r *partRun) finish(at tenure.Position) {
 	}
 
 	r.run.Finish()
+	r.job.outcomes.WithLabelValues(partDone).Inc()
 
 	r.job.mu.Lock()
 	defer r.job.mu.Unlock()

@@ -114,6 +114,7 @@ func (r *partRun) failed(ctx context.Context, err error) {
 	}
 
 	log.Error("part failed", zap.Duration("retry_in", max(delay, pause)))
+	r.job.outcomes.WithLabelValues(partRetried).Inc()
 
 	r.report(driver.FailureReport{Failures: failures, Err: err, RetryAt: attempts.RetryAt})
 	_ = retry.Sleep(ctx, pause) // awaitAttempt notices a drain.

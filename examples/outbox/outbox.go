@@ -35,7 +35,7 @@ func (o *outbox) partitions(ctx context.Context) ([]string, error) {
 // fetch returns the next rows of a partition.
 func (o *outbox) fetch(ctx context.Context, partition string, after tenure.Position) (consumer.Page[string], error) {
 	rows, _ := o.pool.Query(ctx, `
-		select number, customer::text, body from outbox where partition = $1 and number > $2
+		select number, customer::text, body, created_at from outbox where partition = $1 and number > $2
 		order by number limit 500`, partition, after.SequenceNumber())
 
 	events, err := pgx.CollectRows(rows, scanEvent)
@@ -43,10 +43,13 @@ func (o *outbox) fetch(ctx context.Context, partition string, after tenure.Posit
 }
 
 func scanEvent(row pgx.CollectableRow) (consumer.Event[string], error) {
+	var e consumer.Event[string]
 	var number int64
-	var customer, body string
-	err := row.Scan(&number, &customer, &body)
-	return consumer.Event[string]{Position: tenure.At(number), Key: customer, Value: body, Size: len(body)}, err
+	err := row.Scan(&number, &e.Key, &e.Value, &e.Time)
+
+	e.Position = tenure.At(number)
+	e.Size = len(e.Value)
+	return e, err
 }
 
 // bounds reports what a partition holds. From that, the consumer learns the lag, and whether rows were deleted or the

@@ -6,6 +6,7 @@ create table if not exists outbox (
 	number bigint,
 	customer bigint not null,
 	body text not null,
+	created_at timestamptz not null default now(),
 	primary key (partition, number)
 );
 

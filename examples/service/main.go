@@ -90,7 +90,7 @@ func fetch(ctx context.Context, partition string, after tenure.Position) (consum
 		return consumer.Page[order]{}, ctx.Err()
 	}
 	n := after.SequenceNumber() + 1
-	event := consumer.Event[order]{Value: order{partition, n}, Position: tenure.At(n)}
+	event := consumer.Event[order]{Value: order{partition, n}, Position: tenure.At(n), Time: time.Now()}
 	return consumer.Page[order]{Events: []consumer.Event[order]{event}}, nil
 }
 

@@ -48,6 +48,9 @@ type Config struct {
 	// Consumer is published in the member's record, see [groups.MemberRecord].Consumer.
 	Consumer bool
 
+	// Hold is published in the member's record, see [groups.MemberRecord].HoldSeconds.
+	Hold time.Duration
+
 	// Sparse is published in the member's record, see [groups.MemberRecord].Sparse.
 	Sparse bool
 

@@ -17,9 +17,10 @@ type LagReport struct {
 	Lags map[string]Lag `json:"lags"` // by partition
 }
 
-// Lag is the number of events after a partition's checkpoint.
+// Lag is how far a partition is behind its stream.
 type Lag struct {
-	Events int64 `json:"events"`
+	Events  int64  `json:"events"`           // after the checkpoint; negative if unknown
+	Seconds *int64 `json:"seconds,omitzero"` // the age of the oldest unhandled event; nil if unknown
 
 	// OwnedSince is [tenure.Ownership].Since, and identifies the ownership in which the lag was measured. The etag would
 	// not do, because it changes with each restart of a failing handler.
@@ -33,16 +34,26 @@ func decodeLagReport(value []byte) (LagReport, error) {
 // Lags returns the lags that the current owners have published, by partition. The snapshot must include checkpoints.
 func (s *Snapshot) Lags() map[string]*int64 {
 	lags := make(map[string]*int64)
-	for id, o := range s.Ownerships {
-		// A member keeps a partition in its record for up to 30 s after it has released it, and may even own it again by
-		// then. That figure belongs to the earlier ownership.
-		lag, found := s.LagReports[o.OwnerID].Lags[id]
-		if found && lag.OwnedSince.Equal(o.Since) && lag.Events >= 0 {
+	for id := range s.Ownerships {
+		if lag := s.LagOf(id); lag.Events >= 0 {
 			lags[id] = &lag.Events
 		}
 	}
 
 	return lags
+}
+
+// LagOf returns what the current owner of a partition has published. Without that, both figures are unknown.
+func (s *Snapshot) LagOf(partition string) Lag {
+	o := s.Ownerships[partition]
+
+	// A member keeps a partition in its record for up to 30 s after it has released it, and may even own it again by then.
+	// That figure belongs to the earlier ownership.
+	if lag, found := s.LagReports[o.OwnerID].Lags[partition]; found && lag.OwnedSince.Equal(o.Since) {
+		return lag
+	}
+
+	return Lag{Events: -1}
 }
 
 // IsSparse reports whether a member has stated that the group's sequence numbers do not count events.

@@ -40,3 +40,11 @@ func RequestBuckets() []float64 { return prometheus.ExponentialBuckets(0.001, 2,
 
 // MoveBuckets returns the buckets for the time that a partition takes to move: 10 ms to 82 s.
 func MoveBuckets() []float64 { return prometheus.ExponentialBuckets(0.01, 2, 14) }
+
+// NewCallDurations returns the histogram for the calls of a consumer's or a job's handler: 1 ms to 9 minutes.
+func NewCallDurations() prometheus.Histogram { //nolint:ireturn // Prometheus has no concrete type for it.
+	return prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name: "tenure_handler_call_duration_seconds", Buckets: prometheus.ExponentialBuckets(0.001, 3, 13),
+		Help: "How long the calls of a consumer's or a job's handler took, whether they succeeded or failed.",
+	})
+}

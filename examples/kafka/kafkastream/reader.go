@@ -95,6 +95,7 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 			Value:    record,
 			Position: p.End,
 			Key:      string(record.Key),
+			Time:     record.Timestamp,
 			Size:     len(record.Key) + len(record.Value),
 		})
 	}
