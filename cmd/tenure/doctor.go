@@ -27,7 +27,8 @@ history, and counts checkpoints for 5 seconds to estimate when etcd would reach 
 For each group, it reports a missing or inactive planner, unowned partitions and why they are
 unowned, handlers that fail or appear to hang, members whose check fails or whose partitions all
 fail while those of others work, partitions that do not move, clock skew, corrupt records, cordons,
-drains, pins, pauses, skipped events, and names that differ only in case.
+drains, pins, pauses, skipped events, and names that differ only in case. It looks only once, so it
+cannot tell whether a partition is stuck. "tenure top" and "tenure monitor" can.
 
 The command deletes everything that it writes. Exit status 1 means that it found a problem. Exit
 status 3 means that etcd cannot be used.`

@@ -115,6 +115,8 @@ func (v *view) group([]string) error {
 			page.Linef("")
 			page.Table(inspect.MemberTable(d.MemberList, v.now))
 		}
+
+		page.Unknown(group)
 	})
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"time"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
@@ -23,13 +24,17 @@ const monitorHelp = `Monitor all groups under the prefix, without joining any of
 
 One monitor per etcd cluster is enough. It opens one watch, and needs read access to the prefix.
 
+A partition is stuck if its checkpoint has not advanced for --stuck-after, plus a Loop's ackWait,
+while it had lag. If the lag is unknown, it must have been failing, slow or unowned, or have kept
+changing owners. An operator's pause and a handler's requested delay do not count.
+
 The monitor queries each event hub for lag at most every 30 seconds. It looks for the hub's
 connection string in EVENTHUB_CONNECTION_STRING and in the files in --connection-string-dir. With
 --azure-identity, it uses this machine's Azure identity for the remaining hubs.
 
 For an autoscaler, /replicas?group=NAMESPACE/HUB/GROUP&lagPerReplica=1000 returns {"replicas":2.5}.
 Add &loadPerReplica=12000 to also require one replica per 12,000 events a minute. If the number is
-unknown, the response status is 503.
+unknown, the response status is 503. Failing partitions add no replica, but keep the last one.
 
 Anyone who can connect can read the page, the metrics and the replica counts, but not the errors and
 last output of failing handlers, which may be confidential. "tenure partition show" prints these,
@@ -48,6 +53,7 @@ type monitorFlags struct {
 
 	secrets      monitor.Secrets
 	publicErrors bool
+	stuckAfter   time.Duration
 }
 
 func (a *app) monitorCommand() *cobra.Command {
@@ -69,6 +75,8 @@ func (a *app) monitorCommand() *cobra.Command {
 		"`directory` with one Event Hubs connection string per file")
 	flags.BoolVar(&f.secrets.Identity, "azure-identity", false,
 		"use this machine's Azure identity for event hubs that have no connection string")
+	flags.DurationVar(&f.stuckAfter, "stuck-after", inspect.DefaultStuckAfter,
+		"how long a partition with work may make no progress before it is stuck")
 	flags.BoolVar(&f.publicErrors, "public-errors", false,
 		"show the errors and the last output of handlers and checks to anyone who can connect to --metrics-addr")
 
@@ -83,6 +91,7 @@ func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag strin
 	p := &problems{given: given}
 	f.check(p)
 	p.wantf(f.metricsAddr != "", "--metrics-addr must not be empty; omit it for localhost:9090")
+	p.wantf(f.stuckAfter >= time.Minute, "--stuck-after must be at least 1m, not %v", f.stuckAfter)
 	if err = p.err(); err != nil {
 		return err
 	}
@@ -103,12 +112,14 @@ func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag strin
 func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.Server, store *groups.Store) error {
 	groups := monitor.NewGroups()
 	groups.PublicErrors = f.publicErrors
+	groups.StuckAfter = f.stuckAfter
 
 	pulse := a.newPulse(store)
 	pulse.Log = a.log
 	hubs := monitor.NewHubs(ctx, f.secrets, groups, a.log.Named("hubs"))
 	defer hubs.Close()
 	defer background.Start(ctx, pulse.Follow)()
+	defer background.Start(ctx, func(ctx context.Context) { groups.Observe(ctx, pulse, hubs) })()
 
 	if f.secrets.Any() {
 		hubs.Start()

@@ -268,7 +268,7 @@ func lacksOwner(v *inspect.View, p inspect.Partition) bool {
 	// some member will take it in the end.
 	waitsForCapacity := s.IsJob() && p.MovingTo == "" && p.ReservedFor == ""
 	return !waitsForCapacity || !slices.ContainsFunc(v.Members, func(m inspect.MemberView) bool {
-		return m.State == inspect.Working && len(m.Controls) == 0
+		return m.State == inspect.Joined && len(m.Controls) == 0
 	})
 }
 

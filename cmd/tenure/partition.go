@@ -33,6 +33,7 @@ const partitionListHelp = `List a group's partitions with their owners, checkpoi
 
 LAG is the number of events after the checkpoint. Owners measure it every 30 s if their stream
 reports a lag. With --source, the command asks the stream itself, even for unowned partitions.
+BEHIND is the lag in time: the age of the oldest unhandled event, if the stream gives events a time.
 
 With --watch, it prints a line instead whenever an owner or a control changes, or a partition fails,
 recovers or ends. It does not poll etcd.`
@@ -86,6 +87,7 @@ func (v *view) partitions(source *consume.Flags) error {
 		}
 
 		page.Problems(v.now, group)
+		page.Unknown(group)
 	})
 }
 

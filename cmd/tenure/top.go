@@ -29,7 +29,9 @@ Keys:
   /                     filter by any word in a row
   q                     quit
 
-Failing partitions are listed first and stay on screen while you scroll. Owner names are shown
+A partition is STUCK once the command has watched it make no progress for 5 minutes, plus a Loop's
+ackWait, although it has work. LAG counts events, and BEHIND is the age of the oldest unhandled one.
+Stuck and failing partitions are listed first and stay on screen. Owner names are shown
 without their common prefix. "tenure member list" shows them in full.
 
 Rates are computed from the sequence numbers checkpointed in the last ten seconds. A Go

@@ -202,6 +202,9 @@ serviceMonitor:
   enabled: false
   interval: 15s
   labels: {}
+# How long a partition with work may make no progress before a critical alert fires. A Loop's ackWait comes on top. It
+# applies to this release's monitor and alerts.
+stuckAfterSeconds: 300
 # Creates the alerts in files/alerts.yaml, each with a link to a runbook. They cover every fleet that a Prometheus
 # scrapes, so enable them in only one release.
 prometheusRule:

@@ -71,6 +71,7 @@ spec:
           args:
             - monitor
             - --metrics-addr=:9090
+            - --stuck-after=300s
             - --connection-string-dir=/etc/tenure/hubs
             - --log-format=json
           env:

@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/promql/promqltest"
@@ -18,48 +19,88 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/tenure-go/tenure/integration/testkit"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// Each alert fires for its series in alerts_test.yaml, and for no others. That file is in promtool's format. Building
-// promtool takes minutes, so the test uses its packages.
-func TestAlerts_FireOnlyForExpectedSeries(t *testing.T) {
-	text, err := os.ReadFile("../../deploy/chart/files/alerts_test.yaml")
+// ruleTest is a test in promtool's format. Building promtool takes minutes, so its packages run it.
+type ruleTest struct {
+	InputSeries []struct{ Series, Values string } `json:"input_series"`
+	Expressions []struct {
+		Expr       string
+		EvalTime   string `json:"eval_time"`
+		ExpSamples []struct {
+			Labels string
+			Value  float64
+		} `json:"exp_samples"`
+	} `json:"promql_expr_test"`
+}
+
+// runRuleTest runs a file that has one test of one expression. It returns the result, and the names of all rules.
+func runRuleTest(t *testing.T, path string) (found map[string]float64, alerts []string) {
+	t.Helper()
+	text, err := os.ReadFile(path)
 	require.NoError(t, err)
-	var file struct {
-		Tests []struct {
-			InputSeries []struct{ Series, Values string } `json:"input_series"`
-			Expressions []struct {
-				Expr       string
-				EvalTime   string `json:"eval_time"`
-				ExpSamples []struct {
-					Labels string
-					Value  float64
-				} `json:"exp_samples"`
-			} `json:"promql_expr_test"`
-		}
-	}
+
+	var file struct{ Tests []ruleTest }
 	require.NoError(t, yaml.Unmarshal(text, &file))
 	require.Len(t, file.Tests, 1)
-	test := file.Tests[0]
+	require.Len(t, file.Tests[0].Expressions, 1)
+
 	var series strings.Builder
-	for _, s := range test.InputSeries {
+	for _, s := range file.Tests[0].InputSeries {
 		fmt.Fprintf(&series, "  %s %s\n", s.Series, s.Values)
 	}
-	at, err := time.ParseDuration(test.Expressions[0].EvalTime)
-	require.NoError(t, err)
-	got, alerts := evaluate(t, series.String(), test.Expressions[0].Expr, at)
+
+	expression := file.Tests[0].Expressions[0]
 	want := make(map[string]float64)
-	for _, sample := range test.Expressions[0].ExpSamples {
+	for _, sample := range expression.ExpSamples {
 		parsed, err := parser.NewParser(parser.Options{}).ParseMetric(sample.Labels)
 		require.NoError(t, err)
 		want[parsed.String()] = sample.Value
 	}
+
+	at, err := time.ParseDuration(expression.EvalTime)
+	require.NoError(t, err)
+
+	found, alerts = evaluate(t, series.String(), expression.Expr, at)
+	require.Equal(t, want, found, expression.Expr)
+
+	return found, alerts
+}
+
+// Each alert fires for its series in alerts_test.yaml, and for no others.
+func TestAlerts_FireOnlyForExpectedSeries(t *testing.T) {
+	firing, alerts := runRuleTest(t, "../../deploy/chart/files/alerts_test.yaml")
 	for _, alert := range alerts {
-		require.Contains(t, want, labels.FromStrings("alertname", alert, "group", "sick").String(),
-			"the rule has no series that fire it")
+		require.Contains(t, fmt.Sprint(firing), strconv.Quote(alert), "the rule has no series that fire it")
 	}
-	require.Equal(t, want, got)
+}
+
+// The table in docs/operations.md holds for the metrics of real members and a real monitor. Only the command's own tests
+// can run those in virtual time, so they play the situations.
+func TestAlerts_PageOnlyForStoppedFleets(t *testing.T) {
+	dir := t.TempDir()
+	play := testkit.Command("go", "test", "-C", "../..", "-count=1", "-run", "^TestSituations_",
+		"./cmd/tenure/internal/monitor")
+	play.Env = append(os.Environ(), "TENURE_RULE_TESTS="+dir)
+	out, err := play.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+
+	files, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+
+	for _, file := range files {
+		t.Run(file.Name(), func(t *testing.T) {
+			t.Parallel()
+			runRuleTest(t, filepath.Join(dir, file.Name()))
+		})
+	}
+}
+
+func TestAlerts_AtMostSixAreCritical(t *testing.T) {
+	text, err := os.ReadFile("../../deploy/chart/files/alerts.yaml")
+	require.NoError(t, err)
+	require.LessOrEqual(t, strings.Count(string(text), "severity: critical"), 6)
 }
 
 // Prometheus cannot quote a label for a shell, so no text has both a command and a label.
@@ -82,31 +123,6 @@ func TestAlerts_PutNoLabelsIntoCommands(t *testing.T) {
 			}
 		}
 	}
-}
-
-// A job that is done raises no alert, although its group has no members any more.
-func TestAlerts_IgnoreFinishedJob(t *testing.T) {
-	program, endpoints := build(t), strings.Join(etcdtest.Start(t).Endpoints(), ",")
-	out, err := testkit.Command(program, "run", "--endpoints", endpoints, "--on-exit", "finish", "--group",
-		"invoices/2026-05", "--partition-ids", "eu,us", "--", "true").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	var series strings.Builder
-	for name, family := range scrape(t, "tenure_monitor_group_parts_done", program, "monitor", "--endpoints", endpoints) {
-		for _, metric := range family.GetMetric() {
-			if family.GetType() != dto.MetricType_GAUGE || !strings.HasPrefix(name, "tenure_") {
-				continue
-			}
-			var names []string
-			for _, label := range metric.GetLabel() {
-				names = append(names, fmt.Sprintf("%s=%q", label.GetName(), label.GetValue()))
-			}
-			values := strings.Repeat(fmt.Sprintf(" %g", metric.GetGauge().GetValue()), 61) // "+Infx60" does not parse.
-			fmt.Fprintf(&series, "  %s{%s}%s\n", name, strings.Join(names, ","), values)
-		}
-	}
-	require.Contains(t, series.String(), "tenure_monitor_group_members{")
-	firing, _ := evaluate(t, series.String(), `ALERTS{alertstate="firing"}`, time.Hour)
-	require.Empty(t, firing)
 }
 
 // evaluate evaluates the alert rules once a minute for series with one sample a minute. It returns the result of an

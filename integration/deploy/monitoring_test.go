@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"io"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
@@ -23,6 +25,9 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -31,7 +36,7 @@ import (
 // metricLabels holds the labels of each metric that a process exports.
 type metricLabels map[string][]string
 
-// serve runs a member and a monitor, and returns the metrics of both.
+// serve runs members and monitors, and returns their metrics, and those of a job.
 func serve(t *testing.T) metricLabels {
 	t.Helper()
 	folder, program := t.TempDir(), build(t)
@@ -59,8 +64,24 @@ func serve(t *testing.T) metricLabels {
 	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_etcd_compacts", program, "monitor", "--endpoints", endpoints)))
 
 	t.Setenv("EVENTHUB_CONNECTION_STRING", hub.ConnectionString()) // Package consumer adds its own metrics.
-	maps.Copy(found, labelsOf(scrape(t, "tenure_events_missed_total", program, "consume", "--group", "orders/$Default",
+	maps.Copy(found, labelsOf(scrape(t, "tenure_partition_lag_seconds", program, "consume", "--group", "orders/$Default",
 		"--endpoints", endpoints)))
+	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_partition_lag_seconds", program, "monitor",
+		"--endpoints", endpoints)))
+
+	j, err := job.New(client, tenure.NewGroup("invoices", "may"), balancer.Fixed("eu"),
+		job.Whole(func(context.Context, job.Part) error { return nil }), nil)
+	require.NoError(t, err)
+
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(j.Metrics())
+	families, err := registry.Gather()
+	require.NoError(t, err)
+
+	for _, family := range families {
+		maps.Copy(found, labelsOf(map[string]*dto.MetricFamily{family.GetName(): family}))
+	}
+
 	return found
 }
 
@@ -181,7 +202,9 @@ func TestDashboard_ShowsHealthyValuesInGreen(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/chart/files/dashboard.json")
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &dashboard))
-	healthy := map[string]float64{"Members not ready": 0, "Unowned partitions": 0, "Handlers overdue": 0}
+	healthy := map[string]float64{
+		"Stuck partitions": 0, "Members not ready": 0, "Unowned partitions": 0, "Handlers overdue": 0,
+	}
 	for _, panel := range dashboard.Panels {
 		defaults := panel.FieldConfig.Defaults
 		if panel.Type == "stat" && defaults.Color.Mode != "fixed" {

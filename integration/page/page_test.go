@@ -208,7 +208,7 @@ func TestPage_OrdersAndWrapsGroupList(t *testing.T) {
 	b.Run(`location.hash = "#/shop.servicebus.windows.net/orders/warehouse-replenishment"`, nil)
 	b.Shows("#members", "2026.12.23")
 	b.Await(`(() => {
-		const state = [...document.querySelectorAll("#members td")].find((cell) => cell.textContent === "working");
+		const state = [...document.querySelectorAll("#members td")].find((cell) => cell.textContent === "joined");
 		return state.getBoundingClientRect().right <= document.querySelector("#members").getBoundingClientRect().right;
 	})()`)
 }

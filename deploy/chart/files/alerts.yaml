@@ -2,13 +2,86 @@
 #
 # Fleets in different namespaces may use the same group name, so rules that aggregate across members keep the namespace.
 groups:
+  # These alerts are critical: events are not being handled, or soon will not be, or nothing is watching.
+  - name: tenure-symptoms
+    rules:
+      - alert: TenurePartitionsStuck
+        # The monitor keeps the clock, see its flag --stuck-after.
+        expr: max without (instance, pod) (tenure_monitor_group_partitions_stuck) > 0
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
+          summary: "{{ $value }} partitions of {{ $labels.group }} are stuck"
+          description: >-
+            Their events are not being handled. The monitor's page names them, and tenure doctor the likely cause. If you
+            have stopped the fleet on purpose, pause its partitions, or delete its group.
+      - alert: TenureCheckpointStandsStill
+        # This is for a fleet without a monitor. A member measures every 30 s, and shows 0 after a handler's restart.
+        # The chart replaces the limit with its value stuckAfterSeconds.
+        expr: >-
+          max by (namespace, group) (max_over_time(tenure_standstill_seconds[2m])) >= 300
+          unless on (group) max_over_time(tenure_monitor_group_partitions_stuck[3m]) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
+          summary: "A partition of {{ $labels.group }} has events, but makes no progress"
+          description: Its handler hangs, or keeps failing. Run tenure partition list.
+      - alert: TenureFleetCutOff
+        # A member that has left, as at the end of a job, has no tenure_member_ready.
+        expr: >-
+          max by (namespace, group) (tenure_lease_trust_remaining_seconds and tenure_member_ready) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          summary: "No member of {{ $labels.group }} has a lease"
+          description: They handle no events until they reach etcd again. Run tenure doctor.
+      - alert: TenureMonitorBlind
+        expr: tenure_monitor_etcd_up == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          summary: "{{ $labels.instance }} cannot reach etcd"
+          description: The monitor's other alerts are unreliable, and KEDA does not scale any fleet. Run tenure doctor.
+      - alert: TenureMonitorGone
+        # If the monitor was removed on purpose, this ends after six hours.
+        expr: >-
+          max without (instance, pod) (max_over_time(tenure_monitor_etcd_up[6h]))
+          unless max without (instance, pod) (tenure_monitor_etcd_up)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#alerts
+          summary: The monitor has stopped reporting
+          description: A fleet that dies now raises no alert. Check the monitor's pod, which may be waiting for etcd.
+      - alert: TenureEtcdFillsUp
+        # With a retention of an hour, etcd keeps up to two hours of history.
+        expr: >-
+          max without (instance, pod) (tenure_monitor_etcd_quota_remaining_seconds) < 2 * 3600
+          and max without (instance, pod) (tenure_monitor_etcd_compacts) == 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/etcd.md#compact-etcd
+          summary: "etcd will reach its quota in {{ $value | humanizeDuration }}"
+          description: It will then reject writes from all clients. Compact it now, and run tenure doctor.
+  # All other alerts are warnings about causes. These use the metrics of the members.
   - name: tenure
     rules:
       - alert: TenureMemberNotReady
+        # A handler that flushes every few minutes is ready only after its first flush.
         expr: tenure_member_ready == 0
-        for: 1m
+        for: 15m
         labels:
-          severity: critical
+          severity: warning
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.instance }} is not ready in {{ $labels.group }}"
@@ -44,15 +117,6 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.instance }} often fails to renew its lease"
           description: If no renewal succeeds before the lease expires, its handlers stop. Run tenure doctor to check etcd.
-      - alert: TenureCheckpointStandsStill
-        expr: tenure_partition_checkpoint_age_seconds > 600 and tenure_partition_lag_events > 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
-          summary: "Partition {{ $labels.partition }} of {{ $labels.group }} is not making progress"
-          description: Its handler is stuck, or keeps failing on one event. Run tenure partition show.
       - alert: TenureLagGrows
         expr: >-
           sum by (namespace, group, partition) (deriv(tenure_partition_lag_events[15m])) > 0
@@ -90,7 +154,7 @@ groups:
         expr: tenure_handlers_overdue > 0
         for: 1m
         labels:
-          severity: critical
+          severity: warning
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
           summary: "{{ $value }} handlers on {{ $labels.instance }} have not returned"
@@ -134,15 +198,6 @@ groups:
   # report the same group.
   - name: tenure-monitor
     rules:
-      - alert: TenureMonitorBlind
-        expr: tenure_monitor_etcd_up == 0
-        for: 2m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
-          summary: "{{ $labels.instance }} cannot reach etcd"
-          description: The monitor's other alerts are unreliable, and KEDA does not scale any fleet. Run tenure doctor.
       - alert: TenureEtcdNotCompacted
         expr: >-
           max without (instance, pod) (tenure_monitor_etcd_quota_remaining_seconds) < 30 * 86400
@@ -156,69 +211,17 @@ groups:
           description: >-
             Start etcd with --auto-compaction-retention. If it is new and has this flag, the alert resolves after its first
             compaction. Run tenure doctor.
-      - alert: TenureEtcdFillsUp
-        # With a retention of an hour, etcd keeps up to two hours of history.
-        expr: >-
-          max without (instance, pod) (tenure_monitor_etcd_quota_remaining_seconds) < 2 * 3600
-          and max without (instance, pod) (tenure_monitor_etcd_compacts) == 0
-        for: 10m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/etcd.md#compact-etcd
-          summary: "etcd will reach its quota in {{ $value | humanizeDuration }}"
-          description: It will then reject writes from all clients. Compact it now, and run tenure doctor.
       - alert: TenureGroupWithoutPlanner
         expr: max without (instance, pod) (tenure_monitor_group_planner) == 0
         for: 2m
         labels:
-          severity: critical
+          severity: warning
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.group }} has no planner"
           description: >-
             Members keep their partitions, but partitions that become unowned are not assigned. The members' logs show
             why no member becomes the planner. Run tenure doctor to check etcd.
-      - alert: TenurePartitionsUnowned
-        expr: >-
-          max without (instance, pod) (tenure_monitor_group_partitions_unowned) > 0
-          and max without (instance, pod) (tenure_monitor_group_members) > 0
-        for: 2m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#partitions-without-an-owner
-          summary: "{{ $value }} partitions of {{ $labels.group }} have no owner"
-          description: >-
-            They are reserved for an absent member, exceed the capacity of all members, or have corrupt records. Run
-            tenure group show.
-      - alert: TenureGroupWithoutMembers
-        # Finished jobs and paused partitions need no members. An autoscaler may have scaled an idle fleet to zero,
-        # where it stays while the event hub's lag is unavailable.
-        expr: >-
-          max without (instance, pod) (tenure_monitor_group_members) == 0
-          and max without (instance, pod) (tenure_monitor_group_partitions_unowned) > 0
-          unless sum without (partition) (max without (instance, pod) (tenure_monitor_partition_lag_events)
-          or max without (instance, pod) (last_over_time(tenure_monitor_partition_lag_events[1h]))) == 0
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#partitions-without-an-owner
-          summary: "{{ $labels.group }} has no members"
-          description: >-
-            Its events are not being handled. Check whether its pods start. If you have stopped them on purpose, pause the
-            partitions. If you do not need the group any more, remove it with tenure group delete.
-      - alert: TenurePartitionsFail
-        # A partition may look healthy for a moment when its member leaves or restarts.
-        expr: max without (instance, pod) (max_over_time(tenure_monitor_group_partitions_failing[3m])) > 0
-        for: 10m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
-          summary: "The handlers of {{ $value }} partitions of {{ $labels.group }} keep failing"
-          description: Their events are not being handled. tenure doctor lists the partitions and the errors.
       - alert: TenureMemberSuspect
         # In a job, the member looks healthy for a moment each time it starts another part.
         expr: max without (instance, pod) (avg_over_time(tenure_monitor_member_suspect[5m])) > 0.5
@@ -246,16 +249,3 @@ groups:
           description: >-
             More events arrive in this partition than one member should handle. More members do not help. Use more partitions,
             or distribute the keys more evenly.
-      - alert: TenurePartitionLeftAlone
-        # If a member reports metrics of the partition, TenureCheckpointStandsStill covers it.
-        expr: >-
-          max without (instance, pod) (tenure_monitor_partition_checkpoint_age_seconds) > 600
-          and max without (instance, pod) (tenure_monitor_partition_lag_events) > 0
-          unless on (group, partition) tenure_partition_checkpoint_age_seconds
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#partitions-without-an-owner
-          summary: "No member reports partition {{ $labels.partition }} of {{ $labels.group }}, which is lagging"
-          description: It has no owner, or Prometheus does not scrape its owner. Run tenure partition show.

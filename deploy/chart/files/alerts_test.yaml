@@ -1,16 +1,16 @@
 # promtool test rules alerts_test.yaml
 #
-# Each rule fires once for the group "sick", whose series show a problem, and for no other group:
+# Each rule fires once for the group "sick", whose series show a problem, or for "unwatched", whose monitor is gone. It
+# fires for no other group:
 #
 #   well     is busy but healthy
-#   asleep   was scaled to zero, because it has no lag
-#   away     the same, but then its event hub cannot be reached
+#   asleep   writes almost nothing
 #   done     is a finished job
-#   paused   was stopped by an operator, who has paused its partitions
 #   reserve  has more members than partitions
 #
-# A second namespace has a healthy group that is also called "sick". In a third, the group of that name has members. Two
-# monitors report each group.
+# A second namespace has a healthy group that is also called "sick". Two monitors report each group.
+#
+# "make test-deploy" also evaluates the critical alerts on the metrics of real members and a real monitor.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 tests:
@@ -28,11 +28,8 @@ tests:
       - { series: 'tenure_lease_losses_total{group="well",instance="a",reason="lease_gone"}', values: "3x60" }
       - { series: 'tenure_lease_renewal_failures_total{group="sick",instance="a"}', values: "0+1x60" }
       - { series: 'tenure_lease_renewal_failures_total{group="well",instance="a"}', values: "0x30 1x30" }
-      - { series: 'tenure_partition_checkpoint_age_seconds{group="sick",partition="0"}', values: "0+60x60" }
       - { series: 'tenure_partition_lag_events{group="sick",partition="0"}', values: "0+2000x60" }
-      - { series: 'tenure_partition_checkpoint_age_seconds{group="well",partition="0"}', values: "0+60x60" } # no events arrive
       - { series: 'tenure_partition_lag_events{group="well",partition="0"}', values: "0x60" }
-      - { series: 'tenure_partition_checkpoint_age_seconds{group="well",partition="1"}', values: "5x60" } # its lag shrinks
       - { series: 'tenure_partition_lag_events{group="well",partition="1"}', values: "90000-1000x60" }
       - { series: 'tenure_handler_failures_total{group="sick",instance="a",reason="error"}', values: "0+1x60" }
       - { series: 'tenure_handler_failures_total{group="well",instance="a",reason="error"}', values: "0x40 2x20" }
@@ -72,57 +69,41 @@ tests:
       - { series: 'tenure_monitor_group_members{group="sick",instance="m-0",pod="m-0"}', values: "0x60" }
       - { series: 'tenure_monitor_group_members{group="sick",instance="m-1",pod="m-1"}', values: "0x60" }
       - { series: 'tenure_monitor_group_members{group="well",instance="m-0",pod="m-0"}', values: "3x60" }
-      - { series: 'tenure_monitor_group_members{group="asleep",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_group_members{group="away",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_group_members{group="done",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_group_members{group="paused",instance="m-0",pod="m-0"}', values: "0x60" }
       - { series: 'tenure_monitor_group_members{group="reserve",instance="m-0",pod="m-0"}', values: "4x60" }
       - { series: 'tenure_monitor_group_partitions{group="sick",instance="m-0",pod="m-0"}', values: "8x60" }
       - { series: 'tenure_monitor_group_partitions{group="sick",instance="m-1",pod="m-1"}', values: "8x60" }
       - { series: 'tenure_monitor_group_partitions{group="well",instance="m-0",pod="m-0"}', values: "8x60" }
       - { series: 'tenure_monitor_group_partitions{group="reserve",instance="m-0",pod="m-0"}', values: "2x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="sick",instance="m-0",pod="m-0"}', values: "8x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="sick",instance="m-1",pod="m-1"}', values: "8x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="well",instance="m-0",pod="m-0"}', values: "0x42 1 0x20" } # a partition moves
-      - { series: 'tenure_monitor_group_members{group="sick",namespace="third",instance="m-0",pod="m-0"}', values: "4x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="sick",namespace="third",instance="m-0",pod="m-0"}', values: "1x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="asleep",instance="m-0",pod="m-0"}', values: "8x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="away",instance="m-0",pod="m-0"}', values: "8x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="done",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="paused",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_group_partitions_unowned{group="reserve",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_group_partitions_failing{group="sick",instance="m-0",pod="m-0"}', values: "1x7 0 1x7 0 1x7 0 1x7 0 1x30" } # its members restart
-      - { series: 'tenure_monitor_group_partitions_failing{group="sick",instance="m-1",pod="m-1"}', values: "1x7 0 1x7 0 1x7 0 1x7 0 1x30" }
-      - { series: 'tenure_monitor_group_partitions_failing{group="well",instance="m-0",pod="m-0"}', values: "0x30 1x8 0x22" }
       - { series: 'tenure_monitor_member_suspect{group="sick",member="a",instance="m-0",pod="m-0"}', values: "1x43 0 1x16" } # it starts another part
       - { series: 'tenure_monitor_member_suspect{group="sick",member="a",instance="m-1",pod="m-1"}', values: "1x43 0 1x16" }
       - { series: 'tenure_monitor_member_suspect{group="well",member="a",instance="m-0",pod="m-0"}', values: "0x41 1 1 0x17" } # it notices an outage first
-      - { series: 'tenure_monitor_partition_lag_events{group="sick",partition="7",instance="m-0",pod="m-0"}', values: "5x60" }
-      - { series: 'tenure_monitor_partition_lag_events{group="sick",partition="7",instance="m-1",pod="m-1"}', values: "5x60" }
-      - { series: 'tenure_monitor_partition_lag_events{group="asleep",partition="7",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_partition_lag_events{group="away",partition="7",instance="m-0",pod="m-0"}', values: "0x25 _x35" }
-      - { series: 'tenure_monitor_partition_lag_events{group="paused",partition="7",instance="m-0",pod="m-0"}', values: "0x60" }
-      - { series: 'tenure_monitor_partition_checkpoint_age_seconds{group="sick",partition="7",instance="m-0",pod="m-0"}', values: "900+60x60" }
-      - { series: 'tenure_monitor_partition_checkpoint_age_seconds{group="sick",partition="7",instance="m-1",pod="m-1"}', values: "900+60x60" }
-      - { series: 'tenure_monitor_partition_checkpoint_age_seconds{group="asleep",partition="7",instance="m-0",pod="m-0"}', values: "900+60x60" }
-      - { series: 'tenure_monitor_partition_checkpoint_age_seconds{group="away",partition="7",instance="m-0",pod="m-0"}', values: "900+60x60" }
-      - { series: 'tenure_monitor_partition_checkpoint_age_seconds{group="paused",partition="7",instance="m-0",pod="m-0"}', values: "900+60x60" }
       - { series: 'tenure_monitor_partition_load_ratio{group="sick",partition="7",instance="m-0",pod="m-0"}', values: "3.2x60" }
       - { series: 'tenure_monitor_partition_load_ratio{group="sick",partition="7",instance="m-1",pod="m-1"}', values: "3.2x60" }
       - { series: 'tenure_monitor_partition_load_ratio{group="well",partition="7",instance="m-0",pod="m-0"}', values: "0.4x30 2x12 0.4x20" }
       - { series: 'tenure_monitor_partition_load_ratio{group="reserve",partition="7",instance="m-0",pod="m-0"}', values: "2x60" }
+      - { series: 'tenure_monitor_group_partitions_stuck{group="sick",instance="m-0",pod="m-0"}', values: "0x30 2x30" }
+      - { series: 'tenure_monitor_group_partitions_stuck{group="sick",instance="m-1",pod="m-1"}', values: "0x60" } # it keeps restarting
+      - { series: 'tenure_monitor_group_partitions_stuck{group="well",instance="m-0",pod="m-0"}', values: "0x60" }
+      - { series: 'tenure_standstill_seconds{group="sick",instance="a"}', values: "0+60x60" } # the monitor reports it
+      - { series: 'tenure_standstill_seconds{group="unwatched",instance="a"}', values: "0+60x60" }
+      - { series: 'tenure_standstill_seconds{group="well",instance="a"}', values: "0x40 0+60x4 0x15" }
+      - { series: 'tenure_lease_trust_remaining_seconds{group="sick",instance="a"}', values: "0x60" }
+      - { series: 'tenure_lease_trust_remaining_seconds{group="well",instance="a"}', values: "0x60" }
+      - { series: 'tenure_lease_trust_remaining_seconds{group="well",instance="b"}', values: "8x60" }
+      - { series: 'tenure_lease_trust_remaining_seconds{group="done",instance="a"}', values: "0x60" }
+      - { series: 'tenure_monitor_etcd_up{group="unwatched",pod="m-0"}', values: "1x20" }
+      - { series: 'tenure_monitor_etcd_up{group="well",pod="m-0"}', values: "1x20" } # it was replaced
     promql_expr_test:
       - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
         eval_time: 45m
         exp_samples:
           - { labels: '{alertname="TenureMemberNotReady",group="sick"}', value: 1 }
-          - { labels: '{alertname="TenurePartitionsUnowned",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureGroupWithoutPlanner",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureCheckFails",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureMemberSuspect",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureLeaseLost",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureRenewalsFail",group="sick"}', value: 1 }
-          - { labels: '{alertname="TenureCheckpointStandsStill",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureCheckpointStandsStill",group="unwatched"}', value: 1 }
           - { labels: '{alertname="TenureLagGrows",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureEventsMissed",group="sick"}', value: 2 } # one for each reason
           - { labels: '{alertname="TenureHandlersFail",group="sick"}', value: 1 }
@@ -133,7 +114,7 @@ tests:
           - { labels: '{alertname="TenureMonitorBlind",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureEtcdNotCompacted",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureEtcdFillsUp",group="sick"}', value: 1 }
-          - { labels: '{alertname="TenureGroupWithoutMembers",group="sick"}', value: 1 }
-          - { labels: '{alertname="TenurePartitionsFail",group="sick"}', value: 1 }
-          - { labels: '{alertname="TenurePartitionLeftAlone",group="sick"}', value: 1 }
           - { labels: '{alertname="TenurePartitionTooBusy",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenurePartitionsStuck",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureFleetCutOff",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureMonitorGone",group="unwatched"}', value: 1 }

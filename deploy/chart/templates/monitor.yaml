@@ -63,6 +63,7 @@ spec:
           args:
             - monitor
             - --metrics-addr=:9090
+            - --stuck-after={{ int $.Values.stuckAfterSeconds }}s
             {{- if $m.connectionStringsSecret }}
             - --connection-string-dir=/etc/tenure/hubs
             {{- end }}

@@ -32,7 +32,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
+  {{- .Files.Get "files/alerts.yaml" | replace ">= 300\n" (printf ">= %d\n" (int .Values.stuckAfterSeconds)) | nindent 2 }}
 {{- end }}
 {{- if .Values.dashboard.enabled }}
 ---

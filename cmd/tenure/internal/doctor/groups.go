@@ -63,7 +63,7 @@ func (e *examination) groups(ctx context.Context) {
 		e.findings = append(e.findings, findings...)
 
 		if len(findings) == 0 {
-			e.reportSummary(v.Summary)
+			e.reportSummary(v)
 		}
 
 		e.skippedEvents(keys, s.Group)
@@ -71,7 +71,8 @@ func (e *examination) groups(ctx context.Context) {
 }
 
 // reportSummary reports a group that has no findings of its own.
-func (e *examination) reportSummary(g inspect.Group) {
+func (e *examination) reportSummary(v *inspect.View) {
+	g := v.Summary
 	partitions := screen.Count(g.Partitions, "partition", "partitions")
 	owners := screen.Count(g.Members, "member", "members")
 	if g.Clients > 0 {
@@ -91,6 +92,11 @@ func (e *examination) reportSummary(g inspect.Group) {
 	// If etcd rejects writes but still renews leases, the group's records look healthy.
 	if blocked := e.Etcd.Blocked; blocked != nil {
 		e.advise(inspect.Problem, g.Group, text+", but nothing is stored: "+blocked.What, blocked.Steps()...)
+		return
+	}
+
+	if unknown := v.Unknown(); unknown != "" {
+		e.report(inspect.Note, g.Group, text, unknown+" The monitor can, because it watches over time.")
 		return
 	}
 

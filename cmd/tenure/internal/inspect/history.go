@@ -1,10 +1,12 @@
 package inspect
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -18,6 +20,16 @@ const (
 
 // History tracks a group over time, for live screens. The zero value is ready to use.
 type History struct {
+	// StuckAfter is the limit after which a partition is stuck, see stuck.go. Defaults to [DefaultStuckAfter].
+	StuckAfter time.Duration
+
+	// Redact returns the part of a snapshot that views may show. Defaults to all of it.
+	Redact func(*groups.Snapshot) *groups.Snapshot
+
+	// A worker may advance only its offset, which Redact omits. No view has these.
+	checkpoints map[string]tenure.Checkpoint
+	standstills standstills
+
 	latest  func() *View // without rates, computed at the first call
 	names   func() Names // likewise
 	last    *groups.Snapshot
@@ -42,6 +54,13 @@ type Live struct {
 
 // Add adds the group's next snapshot, which must not be modified afterwards.
 func (h *History) Add(s *groups.Snapshot, now time.Time) {
+	h.checkpoints = s.Checkpoints
+	h.standstills.add(s, now)
+
+	if h.Redact != nil {
+		s = h.Redact(s)
+	}
+
 	h.rates.add(s, now)
 	h.written = h.written.next(s, now)
 
@@ -62,13 +81,23 @@ func (h *History) Latest() *View { return h.latest() }
 // Snapshot returns the latest snapshot.
 func (h *History) Snapshot() *groups.Snapshot { return h.last }
 
-// Live returns the state of the group at the given time. If lags is nil, it uses those that the owners publish.
-func (h *History) Live(lags map[string]*int64, at time.Time) Live {
+// Observe returns the view at the given time, with rates and stuck partitions. Those are found only if it is called
+// several times a minute. If lags is nil, it uses those that the owners publish.
+func (h *History) Observe(lags map[string]*int64, at time.Time) *View {
 	if lags == nil {
 		lags = h.last.Lags()
 	}
 
 	v := h.latest().Measure(lags, h.rates.all(at))
+	h.standstills.observe(v, h.checkpoints, at)
+	h.standstills.mark(v, cmp.Or(h.StuckAfter, DefaultStuckAfter))
+
+	return v
+}
+
+// Live is [History.Observe], with all else that live screens show.
+func (h *History) Live(lags map[string]*int64, at time.Time) Live {
+	v := h.Observe(lags, at)
 
 	// If we compared with the previous frame, a handover that spans two frames would be reported as stuck. A view
 	// therefore waits in next for settleTime before it becomes the one to compare with.

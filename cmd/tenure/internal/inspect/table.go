@@ -58,7 +58,7 @@ func (t *Table) dropEmpty() {
 // Fit drops the least important columns, but never keep, until the table fits in width. The WHY column is not counted,
 // because its width is unbounded.
 func (t *Table) Fit(width int, keep string) {
-	for _, head := range []string{"WEIGHT", "OFFSET", "LOAD", "SINCE", "SEQUENCE", "VERSION", "RATE"} {
+	for _, head := range []string{"WEIGHT", "OFFSET", "LOAD", "SINCE", "SEQUENCE", "VERSION", "RATE", "BEHIND"} {
 		if t.Width() <= width {
 			return
 		}
@@ -203,6 +203,14 @@ func (p *Page) Problems(now time.Time, views ...*View) {
 	if len(all) > limit {
 		p.Linef("%d more.", len(all)-limit)
 		p.Advise(0, runDoctor())
+	}
+}
+
+// Unknown adds what one look cannot tell about a group, unless it already shows a problem.
+func (p *Page) Unknown(v *View) {
+	if unknown := v.Unknown(); unknown != "" && !v.Summary.NeedsAttention {
+		p.Linef("")
+		p.Linef("%s", unknown)
 	}
 }
 

@@ -117,7 +117,7 @@ func (v *View) setStates() {
 		isStopped := state == Finished && v.Snapshot.Controls.Kind == groups.Stream
 		isBroken := len(p.Corrupt) > 0 || state == Failing || state == Failed || isStopped
 		needsOwner := state == Unowned && !scaledToZero
-		p.NeedsAttention = isBroken || needsOwner
+		p.NeedsAttention = isBroken || needsOwner || p.Stuck != ""
 		g.NeedsAttention = g.NeedsAttention || p.NeedsAttention
 
 		p.State = v.StateOf(*p, Names{})
@@ -147,7 +147,7 @@ func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 	hasClients := false
 
 	for _, m := range members {
-		if m.State != Working && m.State != Leaving {
+		if m.State != Joined && m.State != Leaving {
 			hasClients = hasClients || m.State == Client
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
@@ -21,9 +22,13 @@ type Groups struct {
 	// first update.
 	PublicErrors bool
 
+	// StuckAfter is [inspect.History].StuckAfter. Set it before the first update.
+	StuckAfter time.Duration
+
 	mu      sync.Mutex
 	all     map[tenure.Group]*inspect.History
-	updates int // the number of updates so far
+	stuck   map[tenure.Group]int // partitions, at the last observation
+	updates int                  // the number of updates so far
 }
 
 // NewGroups returns an empty Groups.
@@ -46,15 +51,14 @@ func (g *Groups) Follow(ctx context.Context, store *groups.Store, loaded func())
 
 // Update adds or replaces a group. The snapshot must not be modified afterwards.
 func (g *Groups) Update(s *groups.Snapshot, now time.Time) {
-	if !g.PublicErrors {
-		s = publicSnapshot(s)
-	}
-
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
 	if g.all[s.Group] == nil {
-		g.all[s.Group] = new(inspect.History)
+		g.all[s.Group] = &inspect.History{StuckAfter: g.StuckAfter}
+		if !g.PublicErrors {
+			g.all[s.Group].Redact = publicSnapshot
+		}
 	}
 
 	g.all[s.Group].Add(s, now)
@@ -63,6 +67,60 @@ func (g *Groups) Update(s *groups.Snapshot, now time.Time) {
 	}
 
 	g.updates++
+}
+
+// observeInterval is how often the groups are checked for stuck partitions.
+const observeInterval = 10 * time.Second
+
+// Observe times the partitions that make no progress, until ctx is canceled.
+func (g *Groups) Observe(ctx context.Context, pulse *Pulse, hubs *Hubs) {
+	for background.Pause(ctx, observeInterval) {
+		// Stale checkpoints would make every busy partition look stuck.
+		if pulse.Err() != nil {
+			continue
+		}
+
+		stuck := make(map[tenure.Group]int)
+		for _, s := range g.snapshots() {
+			stuck[s.Group] = g.observe(s.Group, hubs.lagsOf(s.Group))
+		}
+
+		g.mu.Lock()
+		g.stuck = stuck
+		g.mu.Unlock()
+	}
+}
+
+// observe is [inspect.History.Observe] for a group, and returns the number of its stuck partitions.
+func (g *Groups) observe(group tenure.Group, lags map[string]*int64) int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if h := g.all[group]; h != nil {
+		return h.Observe(lags, time.Now()).Summary.Stuck
+	}
+
+	return 0
+}
+
+// countStuck returns how many partitions of a group were stuck at the last observation.
+func (g *Groups) countStuck(group tenure.Group) int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	return g.stuck[group]
+}
+
+// failing is [inspect.History.Failing] for a group.
+func (g *Groups) failing(group tenure.Group) map[string]bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if h := g.all[group]; h != nil {
+		return h.Failing()
+	}
+
+	return nil
 }
 
 // count returns the number of updates so far.

@@ -53,7 +53,7 @@ func lagsAt(s *groups.Snapshot, ends *Ends) map[string]*int64 {
 var errLagUnknown = errors.New("whether events arrive, and the members keep up, is known 30 s after the first request")
 
 // demand is the number of replicas that a group's events keep busy. Each partition counts for at most one replica,
-// because more would be idle. Paused and finished partitions do not count.
+// because more would be idle. Paused and finished partitions do not count, and failing ones only as busy.
 type demand struct {
 	lag, load float64 // load is only valid if the rate of arriving events is known
 	busy      bool    // events are pending or keep arriving; a fleet that keeps up must not stop
@@ -83,6 +83,9 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 
 		hasEvents := lag > 0 || ends.Arrived[id] > 0 || isNewer
 		needed.busy = needed.busy || hasEvents
+		if of.failing[id] {
+			continue
+		}
 
 		if before := ends.Lags[s.Group][id]; before != nil {
 			// If the hub was recreated after the query, a new checkpoint names another hub than ends, and all events of the
@@ -111,7 +114,7 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 }
 
 // publishedDemand is like [demandOf] for the lags that owners publish. It fails if a partition that counts has none.
-func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
+func publishedDemand(v *inspect.View, of scaling) (float64, error) {
 	s := v.Snapshot
 	lags := s.Lags()
 	isSparse := s.IsSparse()
@@ -119,7 +122,7 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 	var needed float64
 	for _, p := range v.Partitions {
 		_, paused := s.Controls.Paused[p.ID]
-		if paused || p.Condition.HasEnded() {
+		if paused || p.Condition.HasEnded() || of.failing[p.ID] {
 			continue
 		}
 
@@ -136,7 +139,7 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 			lag = max(lag-blocked, 0)
 		}
 
-		needed += min(float64(lag)/float64(lagPerReplica), 1)
+		needed += min(float64(lag)/float64(of.lag), 1)
 	}
 
 	// If the last replica stopped, the lag would become unknown, and KEDA's fallback would start it again.

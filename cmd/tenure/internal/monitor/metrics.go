@@ -29,14 +29,14 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 
 	now := time.Now()
 	for _, v := range m.Groups.All() {
-		collectGroup(to, v)
+		m.collectGroup(to, v)
 		m.collectPartitions(to, v, now)
 		collectMembers(to, v)
 		m.collectLags(to, v)
 	}
 }
 
-func collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
+func (m *Metrics) collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
 	sum := v.Summary
 	of := prometheus.Labels{"group": sum.Group}
 
@@ -46,6 +46,8 @@ func collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
 		float64(sum.Unowned), of)
 	gauge(to, "group_partitions_failing", "Partitions of the group whose handlers fail.", float64(sum.Failing), of)
 	gauge(to, "group_partitions_paused", "Partitions of the group that are paused.", float64(sum.Paused), of)
+	gauge(to, "group_partitions_stuck", "Partitions of the group that have work, but have made no progress for too long.",
+		float64(m.Groups.countStuck(v.Snapshot.Group)), of)
 
 	if sum.Job {
 		gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished), of)
@@ -67,6 +69,8 @@ func (m *Metrics) collectPartitions(to chan<- prometheus.Metric, v *inspect.View
 	ages := m.Groups.checkpointAges(v.Snapshot.Group, now)
 	setAge := partitionGauge(to, v, "partition_checkpoint_age_seconds",
 		"Time since the partition's checkpoint was written. Finished partitions have none.")
+	setBehind := partitionGauge(to, v, "partition_lag_seconds",
+		"Age of the partition's oldest unhandled event, as its owner has published it.")
 	setLoad := partitionGauge(to, v, "partition_load_ratio",
 		"Events that arrive in the partition, relative to the average member.")
 
@@ -77,6 +81,10 @@ func (m *Metrics) collectPartitions(to chan<- prometheus.Metric, v *inspect.View
 
 		if age, known := ages[p.ID]; known {
 			setAge(p.ID, age.Seconds())
+		}
+
+		if p.LagSeconds != nil {
+			setBehind(p.ID, float64(*p.LagSeconds))
 		}
 
 		if p.Load != nil {

@@ -201,6 +201,7 @@ type groupRow struct {
 	inspect.Group
 
 	Notes string `json:"notes"`
+	Stuck int    `json:"stuck"`
 	Lag   int64  `json:"lag"` // -1 if unknown
 }
 
@@ -255,7 +256,7 @@ func (p *Page) content(group tenure.Group, etcd inspect.Etcd, at time.Time) cont
 		}
 
 		live := p.Groups.live(of, p.Hubs.lagsOf(of), at)
-		row := groupRow{Group: live.Summary, Notes: live.Summary.Status(), Lag: live.Lag}
+		row := groupRow{Group: live.Summary, Notes: live.Summary.Status(), Stuck: live.Summary.Stuck, Lag: live.Lag}
 
 		// The revision changes with each checkpoint, and would change the etag even if the page looks the same.
 		row.Revision = 0

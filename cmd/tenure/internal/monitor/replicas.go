@@ -22,6 +22,10 @@ import (
 type scaling struct {
 	group     tenure.Group
 	lag, load int64 // per replica, in events and events per minute; load is 0 to scale by lag only
+
+	// failing is the partitions that add no replica. If their destination is down, more replicas would
+	// only add to its load.
+	failing map[string]bool
 }
 
 func (p *Page) readScaling(query url.Values) (s scaling, err error) {
@@ -97,6 +101,7 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 var errHubFailed = errors.New("the event hub cannot be queried, see the monitor's log")
 
 func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error) {
+	s.failing = p.Groups.failing(s.group)
 	if !record.IsHub(s.group) {
 		return p.neededByOwners(s)
 	}
@@ -162,5 +167,5 @@ func (p *Page) neededByOwners(s scaling) (float64, error) {
 		return 0, errors.New("the group has no members that could measure its lag")
 	}
 
-	return publishedDemand(v, s.lag)
+	return publishedDemand(v, s)
 }

@@ -31,7 +31,7 @@ func sampleFrame() *frame {
 	owners := []string{"pod-1", "pod-2", "pod-10"}
 	for _, owner := range owners {
 		f.Members = append(f.Members, inspect.MemberView{
-			OwnerID: owner, Rate: 411.5, State: inspect.Working, Weight: 1, StartedAt: ago(3 * time.Hour),
+			OwnerID: owner, Rate: 411.5, State: inspect.Joined, Weight: 1, StartedAt: ago(3 * time.Hour),
 			Host: "node-7", ProcessID: 12, TenureVersion: "v0.3.0", ProgramVersion: "1.4.2",
 		})
 	}

@@ -157,12 +157,12 @@ func (t *table) sortBy(column int) {
 	})
 }
 
-// pin moves the rows of partitions that fail, have failed or are corrupt to the top.
+// pin moves the rows of partitions that are failing, failed, stuck or corrupt to the top.
 func (t *table) pin(all []inspect.Partition) {
 	fails := make(map[string]bool)
 	for _, p := range all {
 		isFailing := p.Condition.State == inspect.Failing || p.Condition.State == inspect.Failed
-		if isFailing || len(p.Corrupt) > 0 {
+		if isFailing || p.Stuck != "" || len(p.Corrupt) > 0 {
 			fails[p.ID] = true
 		}
 	}

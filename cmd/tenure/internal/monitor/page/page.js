@@ -30,16 +30,16 @@ const count = (n) => (n >= 0 ? number.format(Math.round(n)) : "–");
 const percent = (load) => (load ? `${Math.round(100 * load.share)} %` : "–");
 const time = (text) => (text ? Date.parse(text) : 0);
 
-// ago formats the time since then in at most two units, as the command does.
-const ago = (then) => {
-  if (!then || then === Infinity) return "";
-  const s = Math.max(0, Math.floor((now() - then) / 1000));
+// duration formats seconds in at most two units, as the command does.
+const duration = (s) => {
+  if (s === undefined) return "";
   const two = (n) => String(n).padStart(2, "0");
   if (s < 60) return `${s}s`;
   if (s < 3600) return `${Math.floor(s / 60)}m${two(s % 60)}s`;
   if (s < 86400) return `${Math.floor(s / 3600)}h${two(Math.floor(s / 60) % 60)}m`;
   return `${Math.floor(s / 86400)}d${two(Math.floor(s / 3600) % 24)}h`;
 };
+const ago = (then) => (!then || then === Infinity ? "" : duration(Math.max(0, Math.floor((now() - then) / 1000))));
 const clock = (at) => new Date(at).toLocaleTimeString("en-GB");
 const natural = new Intl.Collator("en", { numeric: true }).compare;
 
@@ -164,7 +164,7 @@ const groups = new Table($("#groups"), [
     if (cell.textContent !== g.notes) cell.replaceChildren(...g.notes.split(/(?<=,) /).flatMap((note, i) => [i ? " " : "", make("span", { class: "word" }, note)]));
   } },
 ], "group", (g) => {
-  if (g.failing || g.failed || g.corrupt) return -1;
+  if (g.stuck || g.failing || g.failed || g.corrupt) return -1;
   if (!(g.members + g.clients)) return 2; // It is not running, perhaps on purpose.
   return g.needs_attention ? 0 : 1;
 });
@@ -178,6 +178,7 @@ const partitions = new Table($("#partitions"), [
   { title: "Since", number: true, wide: true, by: (p) => time(p.since), text: (p) => ago(time(p.since)) },
   { title: "Events/s", number: true, by: (p) => p.rate, text: (p) => count(p.rate) },
   { title: "Lag", number: true, by: (p) => p.lag ?? -1, text: (p) => count(p.lag) },
+  { title: "Behind", number: true, wide: true, by: (p) => p.lag_seconds ?? -1, text: (p) => duration(p.lag_seconds) || "–" },
   load,
   { title: "Checkpoint", number: true, wide: true, by: (p) => -written(p), text: (p) => ago(written(p)) || "–" },
   { title: "State", class: "state", text: (p) => p.state ?? "" },
@@ -333,6 +334,7 @@ const showSummary = () => {
       ["Running", `${count(parts.running)}${g.failing ? `, ${count(g.failing)} failing` : ""}`, g.failing > 0],
       [g.unowned ? "Unowned" : "Waiting", count(parts.waiting), g.unowned > 0], ["Failed", count(failed), failed > 0]);
   }
+  if (g.stuck > 0) values.splice(1, 0, ["Stuck", count(g.stuck), true]);
   $("#progress").hidden = !g.job;
   for (const bar of $("#progress").children) bar.style.flexGrow = parts[bar.className];
   $("#sums").replaceChildren(...values.map(([title, text, bad]) =>
@@ -369,7 +371,7 @@ const showPartition = () => {
   const facts = [["State", p.state], ["Reason", p.condition?.reason], ["Error", error], ["Details", p.condition?.output], ["What to do", p.next],
     ["Owner", p.owner_id && (nameOf(p.owner_id).startsWith("…") ? p.owner_id : [...new Set([nameOf(p.owner_id), p.owner_id])].join(", "))], ["Since", ago(time(p.since))], ["It moved", p.reason],
     ["Checkpoint", p.checkpoint ? `${p.checkpoint.sequence_number === undefined ? "an offset" : `sequence:${p.checkpoint.sequence_number}`}${written(p) ? `, ${ago(written(p))} ago` : ""}` : "none"],
-    ["Lag", p.lag === undefined ? "" : count(p.lag)], ["Load", p.load ? `${percent(p.load)} of a member's share` : ""]];
+    ["Lag", p.lag === undefined ? "" : count(p.lag)], ["Behind", duration(p.lag_seconds)], ["Load", p.load ? `${percent(p.load)} of a member's share` : ""]];
   const list = $("#partition dl"), shown = facts.filter(([, text]) => text);
   while (list.children.length > 2 * shown.length) list.lastChild.remove();
   shown.forEach(([title, text], i) => { // Unchanged facts stay, so that a command can be selected and copied.

@@ -1,0 +1,215 @@
+package inspect
+
+import (
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// This file has the one definition of a stuck partition. Its checkpoint has not advanced for a limit, plus the time for
+// which its handler may hold events, and throughout that time:
+//
+//   - its lag was positive; or
+//   - its lag was unknown, and it was failing, had an overdue call, lacked an owner, or kept changing owners.
+//
+// All times are the observer's. So neither a restart nor a move of the owner hides anything, but a command that looks
+// only once cannot tell.
+
+// DefaultStuckAfter is the default limit.
+const DefaultStuckAfter = 5 * time.Minute
+
+// maxSilence is how long a wait outlasts its last sign. A new owner needs up to a minute to publish a lag or a failure.
+const maxSilence = 90 * time.Second
+
+// standstills times the partitions of one group. The zero value is ready to use.
+type standstills struct {
+	partitions map[string]*standstill
+
+	hold     time.Duration // the longest that a member has stated, or that the last members had
+	finished int           // parts of a job, at the last observation
+}
+
+// standstill is what has happened to a partition since its checkpoint last advanced.
+type standstill struct {
+	position   tenure.Position
+	advancedAt time.Time // or when the partition was first seen
+
+	claim claim // at the last observation
+	wait  wait
+}
+
+// claim identifies an ownership. It stays the same if a handler restarts, or an SDK client renews it.
+type claim struct {
+	owner string
+	since int64
+}
+
+// wait is a period with signs that work is waiting. The zero value means that there is none.
+type wait struct {
+	first, last time.Time
+	why         string // the last sign
+	hasFailed   bool
+}
+
+// add ends the waits of the partitions whose checkpoints have advanced. Only the position counts: behind a poison
+// event, the owner keeps writing checkpoints for the other keys.
+func (all *standstills) add(s *groups.Snapshot, now time.Time) {
+	for id, one := range all.partitions {
+		if at := s.Checkpoints[id].Position; at != one.position {
+			*one = standstill{position: at, advancedAt: now, claim: one.claim}
+		}
+	}
+
+	if len(s.Members) > 0 {
+		all.hold = 0
+	}
+
+	for _, m := range s.Members {
+		all.hold = max(all.hold, time.Duration(m.HoldSeconds)*time.Second)
+	}
+}
+
+// observe looks for signs that work is waiting. It must be called several times a minute. checkpoints are those of the
+// view's snapshot, with their offsets.
+func (all *standstills) observe(v *View, checkpoints map[string]tenure.Checkpoint, now time.Time) {
+	// Between two short parts, a job may have none running.
+	finished := v.Summary.Finished + v.Summary.Failed
+	takesTurns := v.Summary.Job && (v.Summary.Owned > 0 || finished != all.finished)
+	all.finished = finished
+
+	before := all.partitions
+	all.partitions = make(map[string]*standstill, len(before))
+
+	for _, p := range v.Partitions {
+		waitsForTurn := p.OwnerID == "" && takesTurns
+		if p.Condition.HasEnded() || waitsForTurn {
+			continue
+		}
+
+		one := before[p.ID]
+		if one == nil {
+			one = &standstill{position: checkpoints[p.ID].Position, advancedAt: now, claim: claimOf(p)}
+		}
+
+		one.observe(v.Snapshot, p, all.hold, now)
+		all.partitions[p.ID] = one
+	}
+}
+
+func claimOf(p Partition) claim { return claim{owner: p.OwnerID, since: p.Since.UnixMicro()} }
+
+func (s *standstill) observe(group *groups.Snapshot, p Partition, hold time.Duration, now time.Time) {
+	why := signOfWaiting(p, claimOf(p) != s.claim)
+	s.claim = claimOf(p)
+
+	// After a move, a Loop fails again only when its time is up.
+	w := &s.wait
+	silence := now.Sub(w.last)
+	if w.hasFailed {
+		silence -= hold
+	}
+
+	isExcused := isExcused(group, p)
+	if isExcused || silence > maxSilence {
+		*w = wait{}
+	}
+
+	if isExcused || why == "" {
+		return
+	}
+
+	isFailing := p.Condition.State == Failing
+	if w.first.IsZero() {
+		w.first = now
+
+		// Without a lag, a Loop's failure is the first sign, and its time is already up by then.
+		if isFailing && p.Lag == nil {
+			w.first = now.Add(-min(hold, now.Sub(s.advancedAt)))
+		}
+	}
+
+	w.last = now
+	w.why = why
+	w.hasFailed = w.hasFailed || isFailing
+}
+
+// isExcused reports whether a partition is idle, or waits because an operator or its handler has asked for that.
+func isExcused(s *groups.Snapshot, p Partition) bool {
+	// No operator knows of an owner's pause. After a truncation, even the lag may be 0.
+	if pause, isPaused := s.Controls.Paused[p.ID]; isPaused {
+		return !pause.Failed
+	}
+
+	isIdle := p.Lag != nil && *p.Lag == 0
+	return isIdle || isDelayed(s, p)
+}
+
+// isDelayed reports whether a partition's handler has asked for a delay, and no call of it hangs. The time of the retry
+// is by the owner's clock, and so is not compared.
+func isDelayed(s *groups.Snapshot, p Partition) bool {
+	return !p.Condition.RetryAt.IsZero() && s.Failures[p.ID].Seconds == 0
+}
+
+// signOfWaiting returns what suggests that a partition without an excuse has work, or "".
+func signOfWaiting(p Partition, hasNewOwner bool) string {
+	switch state := p.Condition.State; {
+	case state == Failing:
+		return "failing"
+	case state == Slow, state == Overdue:
+		return "a call or a renewal is overdue"
+	case p.OwnerID == "" && state != Unclaimed:
+		return "no owner"
+	case p.Lag != nil:
+		return "events are waiting"
+	case hasNewOwner:
+		return "owners keep changing"
+	}
+
+	return ""
+}
+
+// mark marks the stuck partitions of a view that is not shared yet.
+func (all *standstills) mark(v *View, limit time.Duration) {
+	for i := range v.Partitions {
+		p := &v.Partitions[i]
+
+		// The silence after the last sign does not count, or a single move could look like a standstill.
+		if one := all.partitions[p.ID]; one != nil && one.wait.last.Sub(one.wait.first)-all.hold >= limit {
+			p.Stuck = "no progress for over " + span(limit+all.hold) + ": " + one.wait.why
+			v.Summary.Stuck++
+		}
+	}
+
+	if v.Summary.Stuck > 0 {
+		v.setStates()
+	}
+}
+
+// Failing returns the partitions that are failing, or have failed and made no progress since. A move alone makes a
+// partition look healthy for a while.
+func (h *History) Failing() map[string]bool {
+	failing := make(map[string]bool)
+	for _, p := range h.latest().Partitions {
+		one := h.standstills.partitions[p.ID]
+		if p.Condition.State == Failing || (one != nil && one.wait.hasFailed) {
+			failing[p.ID] = true
+		}
+	}
+
+	return failing
+}
+
+// Unknown returns what a command that has looked only once cannot know about a group, or "" if it has nothing to do.
+func (v *View) Unknown() string {
+	switch g := v.Summary; {
+	case v.Lag == 0, g.Finished+g.Failed+g.Paused >= g.Partitions:
+		return ""
+	case g.Job:
+		return "One look cannot tell whether its parts make progress."
+	case v.Lag == UnknownLag:
+		return "The lag is unknown, and one look cannot tell an idle partition from a stuck one."
+	}
+
+	return "Events are waiting, and one look cannot tell whether they are being handled."
+}

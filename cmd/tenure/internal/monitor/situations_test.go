@@ -1,0 +1,439 @@
+package monitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
+)
+
+// These are the situations of the table in docs/operations.md. Each writes its metrics, and what the alerts must make
+// of them, to a file in $TENURE_RULE_TESTS. Prometheus is too large a dependency for this module, so
+// TestAlerts_PageOnlyForStoppedFleets in integration/deploy runs these tests, and evaluates the files.
+
+const (
+	warmUp     = 3 * time.Minute // until a fault begins
+	pageWithin = 10 * time.Minute
+
+	busy      = 10 * time.Second // between two events
+	badEvent  = int64(warmUp / busy)
+	flushTime = 10 * time.Minute
+	ackWait   = flushTime + time.Minute
+
+	critical = `ALERTS{severity="critical",alertstate="firing"}`
+)
+
+var (
+	errDown = errors.New("down")
+
+	anyStream  = []lagSource{lagByMonitor, lagByOwners, lagUnknown}
+	onlyHub    = []lagSource{lagByMonitor}
+	withoutHub = []lagSource{lagByOwners, lagUnknown}
+	withOwnLag = []lagSource{lagByOwners}
+	withoutLag = []lagSource{lagUnknown}
+)
+
+func situation(t *testing.T, name string, streams []lagSource, play func(f *fleet, dir string)) {
+	t.Helper()
+	dir := os.Getenv("TENURE_RULE_TESTS")
+	if dir == "" {
+		t.Skip("only make test-deploy can evaluate the alerts")
+	}
+
+	for _, lag := range streams {
+		t.Run(name+"/"+string(lag), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				f := newFleet(t, lag)
+				f.scrape()
+				f.every(time.Minute, f.scrape)
+				play(f, dir)
+			})
+		})
+	}
+}
+
+// pages plays a situation whose fault begins after warmUp. A critical alert must be firing within that time from then,
+// and none before the fault.
+func pages(t *testing.T, name string, streams []lagSource, within time.Duration, play func(f *fleet)) {
+	t.Helper()
+	situation(t, name, streams, func(f *fleet, dir string) {
+		deadline := time.After(warmUp + within + time.Second)
+		play(f)
+		<-deadline
+
+		expression := fmt.Sprintf("group(%s) unless group(last_over_time(%[1]s[1d] offset %v))", critical, within)
+		f.writeRuleTest(dir, expression, object{"labels": "{}", "value": 1})
+	})
+}
+
+// staysQuiet plays a situation, and another half hour. No critical alert may fire, and doctor must find no problem.
+func staysQuiet(t *testing.T, name string, streams []lagSource, play func(f *fleet)) {
+	t.Helper()
+	situation(t, name, streams, func(f *fleet, dir string) {
+		play(f)
+		f.passWithoutProblems(30 * time.Minute)
+		f.writeRuleTest(dir, "last_over_time("+critical+"[1d])")
+	})
+}
+
+func TestSituations_DeadMembers(t *testing.T) {
+	pages(t, "a busy fleet dies", anyStream, pageWithin, func(f *fleet) {
+		f.broker.publish(1000)
+		f.consume(takes(busy), "a", "b")
+
+		pass(warmUp)
+		f.kill("a", "b")
+	})
+
+	pages(t, "a fleet dies after catching up", anyStream, pageWithin, func(f *fleet) {
+		f.consume(takes(0), "a", "b")
+
+		pass(warmUp)
+		f.kill("a", "b")
+		f.publishEvery(busy)
+	})
+
+	pages(t, "an archiver dies", anyStream, pageWithin+ackWait, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consume(archiver(func(r *consumer.Receiver[int64]) { r.AckAll() }), "a")
+
+		pass(warmUp)
+		f.kill("a")
+	})
+
+	pages(t, "a member crashes every few seconds", anyStream, pageWithin, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consume(takes(0), "a", "b")
+		pass(warmUp)
+
+		// It never lives long enough to handle an event, and is back before its lease expires.
+		for range pageWithin / (5 * time.Second) {
+			f.kill("b")
+			f.consume(takes(time.Minute), "b")
+			pass(5 * time.Second)
+		}
+	})
+
+	pages(t, "a job has parts left, and no members", withoutLag, pageWithin, func(f *fleet) {
+		f.runJob(2*time.Minute, "a")
+
+		pass(warmUp)
+		f.kill("a")
+	})
+}
+
+func TestSituations_FailingHandlers(t *testing.T) {
+	poisoned := atBadEvent(func(context.Context) error { return errDown })
+	hung := atBadEvent(func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	})
+
+	pages(t, "a poison event", anyStream, pageWithin, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consume(poisoned, "a", "b")
+	})
+
+	pages(t, "a poison event with Concurrency", anyStream, pageWithin, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consumeConcurrently(4, poisoned, "a", "b")
+	})
+
+	pages(t, "a poison event during rollouts", anyStream, pageWithin, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consume(poisoned, "v0")
+
+		for version := range 6 {
+			pass(2 * time.Minute)
+			f.consume(poisoned, fmt.Sprint("v", version+1))
+			f.stop(fmt.Sprint("v", version))
+		}
+	})
+
+	pages(t, "a poison event without a monitor", withOwnLag, pageWithin, func(f *fleet) {
+		f.withoutMonitor()
+		f.publishEvery(busy)
+		f.consume(poisoned, "a", "b")
+	})
+
+	pages(t, "a hung call", anyStream, pageWithin, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consume(hung, "a", "b")
+	})
+
+	pages(t, "a hung call without a monitor", withOwnLag, pageWithin, func(f *fleet) {
+		f.withoutMonitor()
+		f.publishEvery(busy)
+		f.consume(hung, "a", "b")
+	})
+
+	pages(t, "an archiver never flushes", anyStream, pageWithin+ackWait, func(f *fleet) {
+		f.publishEvery(busy)
+
+		pass(warmUp)
+		f.consume(archiver(func(*consumer.Receiver[int64]) {}), "a")
+	})
+}
+
+func TestSituations_Outages(t *testing.T) {
+	pages(t, "the destination is down", anyStream, pageWithin, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consume(failsFromBadEvent(), "a", "b")
+	})
+
+	pages(t, "the broker is down", anyStream, pageWithin, func(f *fleet) {
+		f.warmUp()
+		f.broker.change(func(s *brokerState) { s.err = errDown })
+	})
+
+	pages(t, "etcd is down", anyStream, pageWithin, func(f *fleet) {
+		f.warmUp()
+		f.stopEtcd()
+	})
+
+	pages(t, "etcd is down without a monitor", withoutHub, pageWithin, func(f *fleet) {
+		f.withoutMonitor()
+		f.warmUp()
+		f.stopEtcd()
+	})
+
+	pages(t, "the monitor is down", onlyHub, pageWithin, func(f *fleet) {
+		f.warmUp()
+		f.removeTarget("monitor")
+	})
+
+	pages(t, "the stream is truncated", withoutHub, pageWithin, func(f *fleet) {
+		f.broker.publish(200)
+		f.warmUp()
+		f.broker.change(func(s *brokerState) { s.events = 10 })
+	})
+
+	pages(t, "a hub is recreated under an SDK client", onlyHub, pageWithin, func(f *fleet) {
+		f.broker.publish(200)
+		f.publishEvery(busy)
+		f.runSDKClient()
+
+		pass(warmUp)
+		f.broker.change(func(s *brokerState) { *s = brokerState{created: time.Now()} })
+	})
+}
+
+func TestSituations_SlowButHealthy(t *testing.T) {
+	staysQuiet(t, "an event every 12 minutes", anyStream, func(f *fleet) {
+		f.publishEvery(12 * time.Minute)
+		f.consume(takes(busy), "a", "b")
+	})
+
+	staysQuiet(t, "an idle worker", withoutLag, func(f *fleet) {
+		idle := func(ctx context.Context, _ *balancer.Partition) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+
+		f.start([]string{"a"}, func(client *clientv3.Client, options balancer.Options) (program, error) {
+			return balancer.New(client, f.lag.group(), balancer.Fixed(brokerPartitions...), idle, &options)
+		})
+	})
+
+	for name, interval := range map[string]time.Duration{"a busy archiver": busy, "a quiet archiver": 12 * time.Minute} {
+		staysQuiet(t, name, anyStream, func(f *fleet) {
+			f.publishEvery(interval)
+			f.consume(archiver(func(r *consumer.Receiver[int64]) { r.AckAll() }), "a", "b")
+		})
+	}
+
+	staysQuiet(t, "a Loop that filters", anyStream, func(f *fleet) {
+		f.publishEvery(busy)
+		f.consume(filteringArchiver(), "a", "b")
+	})
+
+	staysQuiet(t, "one long RetryAfter", anyStream, func(f *fleet) {
+		quotaRenewal := time.Now().Add(25 * time.Minute)
+
+		f.publishEvery(busy)
+		f.consume(atBadEvent(func(context.Context) error {
+			if delay := time.Until(quotaRenewal); delay > 0 {
+				return tenure.RetryAfter(delay, errDown)
+			}
+
+			return nil
+		}), "a", "b")
+	})
+
+	staysQuiet(t, "a shrinking backlog", anyStream, func(f *fleet) {
+		f.broker.publish(1000)
+		f.consume(takes(busy), "a", "b")
+	})
+
+	staysQuiet(t, "an SDK client", onlyHub, func(f *fleet) {
+		f.publishEvery(busy)
+		f.runSDKClient()
+	})
+}
+
+func TestSituations_Operations(t *testing.T) {
+	staysQuiet(t, "a rollout and a scale-out", anyStream, func(f *fleet) {
+		f.warmUp()
+
+		for _, old := range []string{"a", "b"} {
+			f.consume(takes(0), "new-"+old)
+			f.passWithoutProblems(time.Minute)
+			f.stop(old)
+			f.passWithoutProblems(time.Minute)
+		}
+
+		f.consume(takes(0), "c", "d", "e")
+	})
+
+	staysQuiet(t, "a paused group", anyStream, func(f *fleet) {
+		f.warmUp()
+		require.NoError(f.t, admin.Pause(f.t.Context(), f.operator, f.snapshot(), groups.Control{}, brokerPartitions...))
+
+		f.passWithoutProblems(15 * time.Minute)
+		f.stop("a", "b")
+	})
+
+	// The last part waits 12 minutes for its turn. The process stays, and is scraped.
+	staysQuiet(t, "a job that finishes", withoutLag, func(f *fleet) { f.runJob(4*time.Minute, "a") })
+
+	staysQuiet(t, "an idle hub's fleet is scaled to zero", onlyHub, func(f *fleet) {
+		f.consume(takes(0), "a", "b")
+
+		pass(warmUp)
+		f.stop("a", "b")
+	})
+}
+
+// warmUp runs two healthy members of a busy stream for that time.
+func (f *fleet) warmUp() {
+	f.publishEvery(busy)
+	f.consume(takes(0), "a", "b")
+	pass(warmUp)
+}
+
+// withoutMonitor hides the monitor from Prometheus, even in the first scrape.
+func (f *fleet) withoutMonitor() {
+	f.removeTarget("monitor")
+	clear(f.scrapes[0])
+}
+
+// runSDKClient calls the store as the gateway does for an SDK's processor. It renews its claims, and checkpoints the
+// events after its position. If the hub is recreated, it waits for them without an error, as Filebeat does.
+func (f *fleet) runSDKClient() {
+	ctx := context.WithoutCancel(f.t.Context())
+	client, _ := f.connect()
+	store, err := etcdstore.NewCheckpointStore(ctx, client, &etcdstore.CheckpointStoreOptions{Clock: testkit.Clock()})
+	require.NoError(f.t, err)
+	f.t.Cleanup(func() { require.NoError(f.t, store.Close(ctx)) })
+
+	var owned []tenure.Ownership
+	for _, id := range brokerPartitions {
+		owned = append(owned, tenure.Ownership{Group: hubGroup, PartitionID: id, OwnerID: "processor"})
+	}
+
+	var position tenure.Position
+	f.every(busy, func() {
+		owned, err = store.ClaimOwnership(ctx, owned)
+		assert.NoError(f.t, err)
+
+		last := f.broker.get().last()
+		if last.SequenceNumber() <= position.SequenceNumber() {
+			return
+		}
+
+		position = last
+		for _, id := range brokerPartitions {
+			assert.NoError(f.t, store.UpdateCheckpoint(ctx, tenure.Checkpoint{Group: hubGroup, PartitionID: id, Position: last}))
+		}
+	})
+}
+
+func takes(d time.Duration) consumer.Handler[int64] {
+	return consumer.Each(func(ctx context.Context, _ event) error {
+		background.Pause(ctx, d)
+		return ctx.Err()
+	})
+}
+
+// atBadEvent returns a handler that succeeds, except that it calls do for one event of one partition.
+func atBadEvent(do func(context.Context) error) consumer.Handler[int64] {
+	return consumer.Each(func(ctx context.Context, e event) error {
+		if e.Partition.ID == "0" && e.Value == badEvent {
+			return do(ctx)
+		}
+
+		return nil
+	})
+}
+
+func failsFromBadEvent() consumer.Handler[int64] {
+	return consumer.Each(func(_ context.Context, e event) error {
+		if e.Value >= badEvent {
+			return tenure.Transient(errDown)
+		}
+
+		return nil
+	})
+}
+
+// archiver returns a handler that collects events, and calls flush every flushTime.
+func archiver(flush func(*consumer.Receiver[int64])) consumer.Handler[int64] {
+	return collect(func(consumer.Received[int64]) {}, flush)
+}
+
+// filteringArchiver returns an archiver that acknowledges most events immediately, because it does not want them.
+func filteringArchiver() consumer.Handler[int64] {
+	filter := func(e consumer.Received[int64]) {
+		if e.Value%10 != 0 {
+			e.Ack()
+		}
+	}
+
+	return collect(filter, func(r *consumer.Receiver[int64]) { r.AckAll() })
+}
+
+func collect(add func(consumer.Received[int64]), flush func(*consumer.Receiver[int64])) consumer.Handler[int64] {
+	fillFile := func(ctx context.Context, r *consumer.Receiver[int64]) error {
+		ctx, cancel := context.WithTimeout(ctx, flushTime)
+		defer cancel()
+
+		for {
+			events, err := r.Receive(ctx, 100)
+			if err != nil {
+				return err
+			}
+
+			for _, e := range events {
+				add(e)
+			}
+		}
+	}
+
+	return consumer.Loop(ackWait, func(ctx context.Context, r *consumer.Receiver[int64]) error {
+		for {
+			err := fillFile(ctx, r)
+			flush(r)
+
+			if !errors.Is(err, context.DeadlineExceeded) {
+				return err
+			}
+		}
+	})
+}
