@@ -15,6 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -206,5 +207,26 @@ func TestReady_AfterCallSucceeds(t *testing.T) {
 			return len(s.Checkpoints) == 1 && len(s.Failures) == 0
 		})
 		require.NoError(t, p.Ready())
+	})
+}
+
+func TestMetrics_CountPartsAndCalls(t *testing.T) {
+	run(t, 5, func(t *testing.T, f *fleet) {
+		p := f.start("a", Whole(func(_ context.Context, part Part) error {
+			if part.ID == "1" {
+				return errBroken
+			}
+
+			return nil
+		}), maxAttempts(3))
+		require.Len(t, p.failed(), 1)
+
+		of := `{group="` + f.group.String() + `"`
+		require.Subset(t, testkit.ReadMetrics(t, p.Metrics()), map[string]int{
+			"tenure_parts_total" + of + `,outcome="done"}`:    4,
+			"tenure_parts_total" + of + `,outcome="retried"}`: 2,
+			"tenure_parts_total" + of + `,outcome="failed"}`:  1,
+			"tenure_handler_call_duration_seconds" + of + "}": 7,
+		})
 	})
 }

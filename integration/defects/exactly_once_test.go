@@ -67,7 +67,7 @@ func exactlyOnce() []Defect {
 			`args: []any{lock, lockTimeout`, `args: []any{0 * lock, lockTimeout`,
 		), Finder{recorder, "TestTakeOver_TerminatesPausedTakeover"}},
 		{"A takeover terminates the transactions of other partitions", in("record.go",
-			`lockOf(db.stream, key.handler, key.group, key.partition)`, `lockOf(db.stream)`,
+			`lockOf(db.stream, key.group, key.partition)`, `lockOf(db.stream)`,
 		), Finder{recorder, "TestTakeOver_TerminatesNothingElse"}},
 		{"A former owner terminates transactions", in("call.go",
 			`return stall.Checked(derived, ctx), func() {`, `return derived, func() {`,

@@ -16,14 +16,13 @@ func loops() []Defect {
 			`	if d.window.size() > 0 {`, `	if false {`,
 		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
 		{"A drain does not wait for acknowledgements", delivery("loop.go",
-			`		d.awaitAcks()
-`, ``,
+			`	err := d.awaitAcks()`, `	var err error`,
 		), Finder{consumer, "TestLoop_DrainWaitsForAcknowledgements"}},
-		{"A later acknowledgement advances the position", delivery("acks.go",
-			`	if joined.from > w.from {`, `	if false {`,
+		{"A later acknowledgement advances the position", delivery("window.go",
+			` || w.settled[0].from > w.from`, ``,
 		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
 		{"An acknowledgement counts although the context is canceled", delivery("acks.go",
-			"interrupted.\n	if driver.IsCanceled(d.owned) {", "interrupted.\n	if driver.IsCanceled(d.owned) && false {",
+			"interrupted.\n	if driver.IsCanceled(", "interrupted.\n	if false && driver.IsCanceled(",
 		), Finder{consumer, "TestLoop_IgnoresAcknowledgementsAfterCancellation"}},
 	}
 }

@@ -34,7 +34,7 @@ func starts() []Defect {
 			`case time.Since(behindSince) >= call.limit:`, `case time.Since(behindSince) < 0:`,
 		), Finder{consumer, "TestReopen_BlockedReaderIsReplacedWithGrowingPatience"}},
 		{"Start: a backup from before a recreation is renamed", []build.Edit{
-			edit(recorder, "record.go", `where $6 and id =`, `where ($6 or true) and id =`),
+			edit(recorder, "record.go", `where $5 and id =`, `where ($5 or true) and id =`),
 		}, Finder{recorder, "TestGeneration_RestoreFromBeforeRecreationIsNotAdopted"}},
 		{"Start: two versions create a record each", []build.Edit{
 			edit(recorder, "record.go", `pg_advisory_xact_lock($1) alone`, `pg_advisory_xact_lock_shared($1) alone`),

@@ -327,3 +327,9 @@ func TestChart_HasNoNetworkPolicyByDefault(t *testing.T) {
 		require.NotEqual(t, "NetworkPolicy", o.Kind)
 	}
 }
+
+func TestChart_SetsLimitOfMonitorAndAlerts(t *testing.T) {
+	out := helm(t, "template", "../../deploy/chart", "--set=stuckAfterSeconds=900,prometheusRule.enabled=true")
+	require.Contains(t, out, "--stuck-after=900s")
+	require.Contains(t, out, "(tenure_standstill_seconds[2m])) >= 900")
+}

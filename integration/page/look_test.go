@@ -3,7 +3,9 @@
 package page
 
 import (
+	"encoding/json"
 	"os"
+	"path"
 	"path/filepath"
 	"strconv"
 	"testing"
@@ -94,6 +96,7 @@ func TestPictures(t *testing.T) {
 		}
 		wait()
 	}
+	f.publishLags()
 	take("group-light", 1280, 860, false)
 	take("group-dark", 1280, 860, true)
 	take("group-phone", 390, 844, true)
@@ -108,4 +111,31 @@ func TestPictures(t *testing.T) {
 	b.Shows("#partitions", "billing-11")
 	take("large-dark", 1280, 860, true)
 	take("large-phone", 390, 844, false)
+}
+
+// publishLags lets each owner report that its partitions are a few seconds behind.
+func (f *fakeGroup) publishLags() {
+	owned, err := f.client.Get(f.t.Context(), f.prefix+"ownership/", clientv3.WithPrefix())
+	require.NoError(f.t, err)
+
+	byOwner := make(map[string]map[string]any)
+	for i, kv := range owned.Kvs {
+		var o struct {
+			Owner string `json:"owner_id"`
+			Since string `json:"last_modified_time"`
+		}
+		require.NoError(f.t, json.Unmarshal(kv.Value, &o))
+
+		if byOwner[o.Owner] == nil {
+			byOwner[o.Owner] = make(map[string]any)
+		}
+
+		events := i * 379 % 900
+		lag := map[string]any{"events": events, "seconds": events / 250, "owned_since": o.Since}
+		byOwner[o.Owner][path.Base(string(kv.Key))] = lag
+	}
+
+	for id, lags := range byOwner {
+		f.put("report/lag/"+id, map[string]any{"lags": lags})
+	}
 }

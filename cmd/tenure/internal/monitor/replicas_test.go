@@ -353,3 +353,36 @@ func TestReplicas_ReportsInvalidParameters(t *testing.T) {
 		require.Contains(t, logs.TakeAll()[0].ContextMap()["error"], words, "KEDA's log has only the status")
 	}
 }
+
+// More replicas would only add to the load of a destination that is down.
+func TestReplicas_IgnoreFailingPartitions(t *testing.T) {
+	for _, lag := range []lagSource{lagByMonitor, lagByOwners} {
+		t.Run(string(lag), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFleet(t, lag)
+				requireReplicas := func(want float64) {
+					t.Helper()
+					needed, err := f.page.needed(t.Context(), scaling{group: lag.group(), lag: 10})
+					require.NoError(t, err)
+					require.InDelta(t, want, needed, 0)
+				}
+
+				// All partitions fail. Their backlog keeps the last replica.
+				f.broker.publish(1000)
+				f.consume(failsFromBadEvent(), "a")
+				pass(2 * time.Minute)
+				requireReplicas(1)
+
+				// A new owner has not failed yet, but that is no recovery.
+				f.stop("a")
+				f.consume(takes(time.Minute), "b")
+				pass(50 * time.Second)
+				requireReplicas(1)
+
+				// The checkpoints advance, so the backlog counts again.
+				pass(2 * time.Minute)
+				requireReplicas(4)
+			})
+		})
+	}
+}
