@@ -44,6 +44,8 @@ func (w *write) transaction(limits *txn.Limits) txn.Cond {
 		then = append(then, clientv3.OpDelete(claim.key))
 	}
 
+	further := slices.Concat(w.user.ops, finishOps(claim.store.session.Keys, w.at))
+
 	// If a compare fails, both records show which one. The checkpoint may also turn out to be this write's own, if an
 	// earlier copy was applied and its response was lost.
 	otherwise := func() []clientv3.Op {
@@ -53,10 +55,21 @@ func (w *write) transaction(limits *txn.Limits) txn.Cond {
 	// The caller's own compares and operations, if any, follow the store's.
 	return txn.Cond{
 		If:     append([]clientv3.Cmp{isOwner, isUnchanged}, w.user.compares...),
-		Then:   append(then, limits.Nest(w.user.ops)...),
+		Then:   append(then, limits.Nest(further)...),
 		Else:   func() []clientv3.Op { return slices.Concat(otherwise(), w.user.checks()) },
 		Likely: w.isPlain(),
 	}
+}
+
+// finishOps returns the operations that tell the planner that a partition is finished, if the checkpoint says so.
+func finishOps(keys record.Keys, at tenure.Checkpoint) []clientv3.Op {
+	if !at.State.Finished {
+		return nil
+	}
+
+	finished := keys.Control(at.Group, record.ControlFinished, at.PartitionID)
+	attempts := keys.Control(at.Group, record.ControlAttempts, at.PartitionID)
+	return []clientv3.Op{clientv3.OpPut(finished, "{}"), clientv3.OpDelete(attempts)}
 }
 
 // write is a pending checkpoint of a claim.
@@ -83,7 +96,8 @@ func (w *write) isPlain() bool { return len(w.user.ops)+len(w.user.compares) == 
 // supersedes reports whether the write makes an earlier one of the same claim redundant. That requires that the earlier
 // one has no other effect, and that this one cannot fail because of the caller's compares.
 func (w *write) supersedes(earlier *write) bool {
-	return w.isPlain() && earlier.isPlain() && !earlier.release
+	hasOtherEffect := !earlier.isPlain() || earlier.release || earlier.at.State.Finished
+	return w.isPlain() && !hasOtherEffect
 }
 
 // Checkpoint records the position up to which the partition has been handled. It returns when the checkpoint is
@@ -148,7 +162,6 @@ func (c *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 		return err
 	}
 
-	user.addFinished(s.session.Keys, at)
 	at.LastModifiedTime = began
 
 	err := s.await(ctx, &write{claim: c, at: cloneCheckpoint(at), user: user, release: release, queue: &c.queue})

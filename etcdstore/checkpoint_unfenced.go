@@ -50,7 +50,7 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 
 	defer s.writing.Release(1)
 
-	user.addFinished(s.session.Keys, at)
+	user.ops = append(user.ops, finishOps(s.session.Keys, at)...)
 	at.LastModifiedTime = began
 
 	err = s.replaceCheckpoint(ctx, at, &user)

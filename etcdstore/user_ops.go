@@ -10,7 +10,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -54,17 +53,6 @@ func (u *userOps) add(ops []clientv3.Op) error {
 	}
 
 	return nil
-}
-
-// addFinished adds the operations that tell the planner that a partition is finished, if the checkpoint says so.
-func (u *userOps) addFinished(keys record.Keys, at tenure.Checkpoint) {
-	if !at.State.Finished {
-		return
-	}
-
-	finished := keys.Control(at.Group, record.ControlFinished, at.PartitionID)
-	attempts := keys.Control(at.Group, record.ControlAttempts, at.PartitionID)
-	u.ops = append(u.ops, clientv3.OpPut(finished, "{}"), clientv3.OpDelete(attempts))
 }
 
 // writes reports whether an operation, or any branch of it, puts or deletes a key.
