@@ -1,8 +1,10 @@
 package planner
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/tenure-go/tenure"
@@ -64,9 +66,43 @@ func (p *planner) recordFinished(changes []groups.Change) {
 		}
 
 		if i, found := slices.BinarySearch(p.unfinished, id); found {
-			p.unfinished = slices.Delete(p.unfinished, i, i+1)
+			// Parts finish roughly in order, so there are far fewer earlier ones to shift than later ones.
+			copy(p.unfinished[1:], p.unfinished[:i])
+			p.unfinished = p.unfinished[1:]
 		}
 	}
+}
+
+// nextParts returns the parts of a job that a plan can affect. Parts are assigned in order, so all others would stay
+// unassigned. If each plan visited those too, the cost of a job would be quadratic.
+func (s *state) nextParts() []string {
+	// Any part may be affected if a record names it. A new kind of record must be added here.
+	controls := &s.group.Controls
+	named := slices.AppendSeq(slices.Collect(maps.Keys(controls.Pinned)), maps.Keys(controls.Excluded))
+	for _, a := range s.assignments {
+		named = append(named, a.Partitions...)
+	}
+
+	for _, c := range s.consumers {
+		named = append(named, c.owned...)
+	}
+
+	slots := 0
+	for _, m := range s.members.present {
+		named = append(append(named, m.Overdue...), m.Lacks...)
+		slots += min(cmp.Or(m.Capacity, len(s.partitions)), len(s.partitions))
+	}
+
+	// The first parts must fill all slots, even if the named and the paused ones are among them. One more shows that the
+	// plan leaves parts unassigned.
+	first := min(slots+len(named)+len(controls.Paused)+1, len(s.partitions))
+	later := slices.DeleteFunc(named, func(id string) bool {
+		_, isLater := slices.BinarySearch(s.partitions[first:], id)
+		return !isLater
+	})
+	slices.Sort(later)
+
+	return slices.Concat(s.partitions[:first], slices.Compact(later))
 }
 
 func (p *planner) listUnfinished() {

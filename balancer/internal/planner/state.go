@@ -148,6 +148,10 @@ func (p *planner) newState(members roster, ownerships []tenure.Ownership) *state
 		ranks:       p.shuffledRanks(),
 	}
 
+	if s.isJob {
+		s.partitions = s.nextParts()
+	}
+
 	// Other consumers have no tallies to compare with.
 	if len(s.consumers) == 0 {
 		s.elsewhere = p.siblings.elsewhere

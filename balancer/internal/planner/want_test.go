@@ -2,6 +2,7 @@ package planner
 
 import (
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tenure-go/tenure/balancer/internal/plan"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -429,4 +431,68 @@ func TestDifference_LeadsToWantedAssignment(t *testing.T) {
 		s.assignments = written
 		require.Empty(t, difference(s, w))
 	})
+}
+
+// A plan for the next parts of a job equals one for all its parts.
+func TestNextParts_ChangeNoPlan(t *testing.T) {
+	for seed := range uint64(testkit.Trials(8000)) {
+		all := randomJob(rand.New(rand.NewPCG(seed, 1)))
+		all.previousOwners, _ = all.previousPlan()
+
+		next := *all
+		next.partitions = all.nextParts()
+		next.previousOwners, _ = next.previousPlan()
+		require.Less(t, len(next.partitions), len(all.partitions))
+
+		require.Equal(t, difference(all, want(all)), difference(&next, want(&next)), "seed %d", seed)
+		require.Equal(t, want(all).assignsAll(), want(&next).assignsAll(), "seed %d", seed)
+	}
+}
+
+// randomJob returns a job of 100 parts with a few records of each kind, mostly for early parts.
+func randomJob(random *rand.Rand) *state {
+	member := func() string { return string("abcd"[random.IntN(4)]) }
+	some := func() (parts []string) {
+		for range random.IntN(4) {
+			parts = append(parts, strconv.Itoa(100+random.IntN([]int{10, 10, 100}[random.IntN(3)])))
+		}
+
+		slices.Sort(parts)
+		return slices.Compact(parts)
+	}
+
+	s := scene{job: true, members: "abc", absent: "d", cordoned: member(), drained: member()}.state()
+	for part := range 100 {
+		s.partitions = append(s.partitions, strconv.Itoa(100+part))
+	}
+
+	for id := range strings.SplitSeq("abcde", "") {
+		s.assignments[id] = groups.Assignment{Partitions: some()}
+	}
+
+	for id := range strings.SplitSeq("abc", "") {
+		s.members.present[id] = groups.MemberRecord{
+			OwnerID: id, Capacity: 1 + random.IntN(6), Weight: 1 + random.IntN(3), Overdue: some(),
+		}
+	}
+
+	controls := &s.group.Controls
+	controls.Paused = make(map[string]groups.Control)
+	for _, id := range some() {
+		controls.Paused[id] = groups.Control{}
+	}
+
+	for _, id := range some() {
+		controls.Pinned[id] = groups.Control{OwnerID: member()}
+	}
+
+	for _, id := range some() {
+		controls.Excluded[id] = map[string]groups.Control{member(): {}}
+	}
+
+	for _, id := range some() {
+		controls.Attempted[id] = groups.Attempts{Parked: true}
+	}
+
+	return s
 }
