@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tenure-go/tenure"
@@ -26,8 +27,29 @@ const maxSilence = 90 * time.Second
 type standstills struct {
 	partitions map[string]*standstill
 
-	hold     time.Duration // the longest that a member has stated, or that the last members had
-	finished int           // parts of a job, at the last observation
+	hold time.Duration // the longest that a member has stated, or that the last members had
+	job  jobProgress
+}
+
+// jobProgress tells whether the unowned parts of a job only wait for their turn.
+type jobProgress struct {
+	done, failed int  // parts, at the last observation
+	hasAdvanced  bool // a checkpoint has, since then
+	isFailing    bool // a part has failed, and none has made progress since
+}
+
+// observe reports whether parts take turns. In an outage they do not, although each one that has used up its attempts
+// makes room for the next.
+func (j *jobProgress) observe(v *View) (takesTurns bool) {
+	fails := func(p Partition) bool { return p.Condition.State == Failing && !isExcused(v.Snapshot, p) }
+
+	g := v.Summary
+	hasProgressed := j.hasAdvanced || g.Finished != j.done
+	hasFailed := j.isFailing || g.Failed > j.failed || slices.ContainsFunc(v.Partitions, fails)
+	*j = jobProgress{done: g.Finished, failed: g.Failed, isFailing: hasFailed && !hasProgressed}
+
+	// Between two short parts, a job may have none running.
+	return hasProgressed || (g.Owned > 0 && !j.isFailing)
 }
 
 // standstill is what has happened to a partition since its checkpoint last advanced.
@@ -49,7 +71,9 @@ type claim struct {
 type wait struct {
 	first, last time.Time
 	why         string // the last sign
-	hasFailed   bool
+
+	// failedIn is the ownership in which the partition has last failed. It is nil if that owner has recovered.
+	failedIn *claim
 }
 
 // add ends the waits of the partitions whose checkpoints have advanced. Only the position counts: behind a poison
@@ -58,6 +82,7 @@ func (all *standstills) add(s *groups.Snapshot, now time.Time) {
 	for id, one := range all.partitions {
 		if at := s.Checkpoints[id].Position; at != one.position {
 			*one = standstill{position: at, advancedAt: now, claim: one.claim}
+			all.job.hasAdvanced = true
 		}
 	}
 
@@ -73,10 +98,7 @@ func (all *standstills) add(s *groups.Snapshot, now time.Time) {
 // observe looks for signs that work is waiting. It must be called several times a minute. checkpoints are those of the
 // view's snapshot, with their offsets.
 func (all *standstills) observe(v *View, checkpoints map[string]tenure.Checkpoint, now time.Time) {
-	// Between two short parts, a job may have none running.
-	finished := v.Summary.Finished + v.Summary.Failed
-	takesTurns := v.Summary.Job && (v.Summary.Owned > 0 || finished != all.finished)
-	all.finished = finished
+	takesTurns := v.Summary.Job && all.job.observe(v)
 
 	before := all.partitions
 	all.partitions = make(map[string]*standstill, len(before))
@@ -100,13 +122,24 @@ func (all *standstills) observe(v *View, checkpoints map[string]tenure.Checkpoin
 func claimOf(p Partition) claim { return claim{owner: p.OwnerID, since: p.Since.UnixMicro()} }
 
 func (s *standstill) observe(group *groups.Snapshot, p Partition, hold time.Duration, now time.Time) {
+	// An SDK client starts at the latest event, and writes no checkpoint until another one arrives. Until then, all
+	// retained events count as lag.
+	if _, isMember := group.Members[p.OwnerID]; p.OwnerID != "" && !isMember && s.position.IsZero() {
+		p.Lag = nil
+	}
+
 	why := signOfWaiting(p, claimOf(p) != s.claim)
 	s.claim = claimOf(p)
 
-	// After a move, a Loop fails again only when its time is up.
 	w := &s.wait
+	isFailing := p.Condition.State == Failing
+	if w.failedIn != nil && *w.failedIn == s.claim && !isFailing {
+		w.failedIn = nil
+	}
+
+	// After a move, a Loop fails again only when its time is up.
 	silence := now.Sub(w.last)
-	if w.hasFailed {
+	if w.failedIn != nil {
 		silence -= hold
 	}
 
@@ -119,7 +152,6 @@ func (s *standstill) observe(group *groups.Snapshot, p Partition, hold time.Dura
 		return
 	}
 
-	isFailing := p.Condition.State == Failing
 	if w.first.IsZero() {
 		w.first = now
 
@@ -131,7 +163,9 @@ func (s *standstill) observe(group *groups.Snapshot, p Partition, hold time.Dura
 
 	w.last = now
 	w.why = why
-	w.hasFailed = w.hasFailed || isFailing
+	if isFailing {
+		w.failedIn = new(s.claim)
+	}
 }
 
 // isExcused reports whether a partition is idle, or waits because an operator or its handler has asked for that.
@@ -186,13 +220,13 @@ func (all *standstills) mark(v *View, limit time.Duration) {
 	}
 }
 
-// Failing returns the partitions that are failing, or have failed and made no progress since. A move alone makes a
-// partition look healthy for a while.
+// Failing returns the partitions that are failing, or were when they moved, and have made no progress since. A move
+// alone makes a partition look healthy for a while.
 func (h *History) Failing() map[string]bool {
 	failing := make(map[string]bool)
 	for _, p := range h.latest().Partitions {
 		one := h.standstills.partitions[p.ID]
-		if p.Condition.State == Failing || (one != nil && one.wait.hasFailed) {
+		if p.Condition.State == Failing || (one != nil && one.wait.failedIn != nil) {
 			failing[p.ID] = true
 		}
 	}

@@ -195,16 +195,16 @@ func (f *fleet) consumeConcurrently(concurrency int, handler consumer.Handler[in
 	})
 }
 
-// runJob starts a member of a job whose parts take the given time each, and run one after another.
-func (f *fleet) runJob(partTime time.Duration, name string) {
-	f.start([]string{name}, func(client *clientv3.Client, options balancer.Options) (program, error) {
-		options.Capacity = 1
-		handler := job.Whole(func(ctx context.Context, _ job.Part) error {
-			background.Pause(ctx, partTime)
-			return ctx.Err()
-		})
+// runJob starts member a of a job whose parts run one after another.
+func (f *fleet) runJob(parts int, do func(context.Context, job.Part) error) {
+	ids := make([]string, parts)
+	for i := range ids {
+		ids[i] = strconv.Itoa(i)
+	}
 
-		return job.New(client, f.lag.group(), balancer.Fixed(brokerPartitions...), handler, &job.Options{Options: options})
+	f.start([]string{"a"}, func(client *clientv3.Client, options balancer.Options) (program, error) {
+		options.Capacity = 1
+		return job.New(client, f.lag.group(), balancer.Fixed(ids...), job.Whole(do), &job.Options{Options: options})
 	})
 }
 
@@ -225,6 +225,12 @@ func (f *fleet) kill(names ...string) {
 		_ = f.members[name].lock.File().Close() // Not every system has this file.
 		f.removeTarget(name)
 	}
+}
+
+func (f *fleet) stopBrokerFor(d time.Duration) {
+	f.broker.change(func(s *brokerState) { s.err = errDown })
+	pass(d)
+	f.broker.change(func(s *brokerState) { s.err = nil })
 }
 
 func (f *fleet) stopEtcd() {

@@ -81,8 +81,12 @@ func (g *Groups) Observe(ctx context.Context, pulse *Pulse, hubs *Hubs) {
 		}
 
 		stuck := make(map[tenure.Group]int)
-		for _, s := range g.snapshots() {
-			stuck[s.Group] = g.observe(s.Group, hubs.lagsOf(s.Group))
+		for _, v := range g.All() {
+			// A job that has ended may stay for months, with 100,000 parts.
+			if sum := v.Summary; sum.Finished+sum.Failed < sum.Partitions || !sum.Job {
+				group := v.Snapshot.Group
+				stuck[group] = g.observe(group, hubs.lagsOf(group))
+			}
 		}
 
 		g.mu.Lock()

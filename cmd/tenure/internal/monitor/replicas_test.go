@@ -386,3 +386,19 @@ func TestReplicas_IgnoreFailingPartitions(t *testing.T) {
 		})
 	}
 }
+
+// An archiver has recovered long before its next checkpoint shows that.
+func TestReplicas_CountRecoveredPartitions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, lagByMonitor)
+		f.publishEvery(busy)
+		f.consume(filteringArchiver(), "a")
+
+		pass(time.Minute)
+		f.stopBrokerFor(30 * time.Second)
+		require.Len(t, f.page.Groups.failing(hubGroup), 4)
+
+		pass(5 * time.Minute)
+		require.Empty(t, f.page.Groups.failing(hubGroup))
+	})
+}

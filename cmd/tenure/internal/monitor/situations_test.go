@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -132,7 +133,7 @@ func TestSituations_DeadMembers(t *testing.T) {
 	})
 
 	pages(t, "a job has parts left, and no members", withoutLag, pageWithin, func(f *fleet) {
-		f.runJob(2*time.Minute, "a")
+		f.runJob(4, partOf(2*time.Minute))
 
 		pass(warmUp)
 		f.kill("a")
@@ -196,6 +197,12 @@ func TestSituations_Outages(t *testing.T) {
 	pages(t, "the destination is down", anyStream, pageWithin, func(f *fleet) {
 		f.publishEvery(busy)
 		f.consume(failsFromBadEvent(), "a", "b")
+	})
+
+	// No part fails for 5 minutes: each uses up its attempts before that.
+	pages(t, "a job's destination is down", withoutLag, pageWithin, func(f *fleet) {
+		pass(warmUp)
+		f.runJob(100, func(context.Context, job.Part) error { return errDown })
 	})
 
 	pages(t, "the broker is down", anyStream, pageWithin, func(f *fleet) {
@@ -282,6 +289,8 @@ func TestSituations_SlowButHealthy(t *testing.T) {
 		f.consume(takes(busy), "a", "b")
 	})
 
+	staysQuiet(t, "an SDK client has no checkpoint yet", onlyHub, func(f *fleet) { f.runSDKClient() })
+
 	staysQuiet(t, "an SDK client", onlyHub, func(f *fleet) {
 		f.publishEvery(busy)
 		f.runSDKClient()
@@ -302,6 +311,16 @@ func TestSituations_Operations(t *testing.T) {
 		f.consume(takes(0), "c", "d", "e")
 	})
 
+	staysQuiet(t, "a rollout after a short outage", anyStream, func(f *fleet) {
+		f.consume(filteringArchiver(), "a")
+		pass(2 * flushTime)
+		f.stopBrokerFor(20 * time.Second)
+
+		pass(6 * time.Minute)
+		f.consume(filteringArchiver(), "b")
+		f.stop("a")
+	})
+
 	staysQuiet(t, "a paused group", anyStream, func(f *fleet) {
 		f.warmUp()
 		require.NoError(f.t, admin.Pause(f.t.Context(), f.operator, f.snapshot(), groups.Control{}, brokerPartitions...))
@@ -311,7 +330,7 @@ func TestSituations_Operations(t *testing.T) {
 	})
 
 	// The last part waits 12 minutes for its turn. The process stays, and is scraped.
-	staysQuiet(t, "a job that finishes", withoutLag, func(f *fleet) { f.runJob(4*time.Minute, "a") })
+	staysQuiet(t, "a job that finishes", withoutLag, func(f *fleet) { f.runJob(4, partOf(4*time.Minute)) })
 
 	staysQuiet(t, "an idle hub's fleet is scaled to zero", onlyHub, func(f *fleet) {
 		f.consume(takes(0), "a", "b")
@@ -348,7 +367,7 @@ func (f *fleet) runSDKClient() {
 		owned = append(owned, tenure.Ownership{Group: hubGroup, PartitionID: id, OwnerID: "processor"})
 	}
 
-	var position tenure.Position
+	position := f.broker.get().last()
 	f.every(busy, func() {
 		owned, err = store.ClaimOwnership(ctx, owned)
 		assert.NoError(f.t, err)
@@ -370,6 +389,13 @@ func takes(d time.Duration) consumer.Handler[int64] {
 		background.Pause(ctx, d)
 		return ctx.Err()
 	})
+}
+
+func partOf(d time.Duration) func(context.Context, job.Part) error {
+	return func(ctx context.Context, _ job.Part) error {
+		background.Pause(ctx, d)
+		return ctx.Err()
+	}
 }
 
 // atBadEvent returns a handler that succeeds, except that it calls do for one event of one partition.
