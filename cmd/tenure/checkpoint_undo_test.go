@@ -88,7 +88,8 @@ func fullRecords(group tenure.Group, id string) groups.PartitionRecords {
 		Kind:     groups.Job,
 		Finished: &groups.Control{Reason: "it has used all attempts", Failed: true, Error: "no database\n\x1b[2J"},
 		Attempts: &groups.Attempts{
-			Count: 3, Crashes: 1, Error: "no database", Permanent: true, RetryAt: now, Parked: true, Running: "nonce",
+			Count: 3, Crashes: 1, Error: "no database", Permanent: true, RetryAt: now, Running: "nonce",
+			WaitsFor: groups.WaitDelay,
 		},
 	}
 }

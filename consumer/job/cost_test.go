@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // A read of the group's controls makes etcd scan all finished parts. Such reads must follow the (virtual) time, not the
@@ -43,5 +44,20 @@ func TestRun_DoesNotScanFinishedPartsForEachPart(t *testing.T) {
 		const atStartAndEnd = 10
 		require.Positive(t, scans.Load())
 		require.LessOrEqual(t, scans.Load(), atStartAndEnd+2*int64(time.Since(began)/time.Second))
+	})
+}
+
+// If each finished part had a request of its own, the three requests in flight would limit a process, whatever its
+// capacity is.
+func TestRun_FinishedPartsShareRequests(t *testing.T) {
+	const parts = 300
+	run(t, parts, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", calls.handler(), parallelism(parts))
+		require.NoError(t, p.result())
+
+		requests := testkit.ReadMetrics(t, p.Metrics())[`tenure_checkpoint_batch_partitions{group="`+f.group.String()+`"}`]
+		require.Positive(t, requests)
+		require.Less(t, requests, parts/4)
 	})
 }

@@ -10,7 +10,8 @@ A part is done only when its function reports that it is. [Whole] processes a pa
 short calls with a cursor. [Interruptible] is for a long call that stores its own checkpoints. Package exactlyonce
 commits each step in a Postgres transaction.
 
-A part should take at least 100 ms, because each one costs several writes to etcd, and parts are not claimed ahead.
+A part should take at least 20 ms if etcd is nearby, and 100 ms if a write takes 5 ms. Each part waits for four writes
+to etcd, because parts are not claimed ahead. They start in the byte order of their IDs, so pad numbers with zeros.
 
 A part that is done stays done: if all are, [Job.Run] returns nil immediately. So a job that repeats the same parts
 needs a new group each time, for example with the date in its name. Run returns nil in every process: put follow-up work
@@ -49,9 +50,13 @@ fails with the class of its error, which is unclassified for nil. [Part].Attempt
 
 The attempts and the time set by RetryAfter are stored in etcd, so they hold across moves, deploys and crashes.
 
-A part uses its attempts in the process that has it. The other parts continue, and Run eventually returns an [*Error].
+While a part waits for its backoff, another one takes its slot, so failing parts do not hold up the others. Run
+eventually returns an [*Error] for them. A process sets aside at most 4 × Capacity such parts. So whatever the size of
+the job is, an outage fails at most 5 × Capacity parts per process in the time that MaxAttempts takes, and none if its
+errors are transient.
 
-So set Options.Check. Without it, one broken machine fails many parts, because that is faster than completing them. If
+A part uses its attempts in the process that has it, and moves only if it has waited 10 s for a slot there. So set
+Options.Check. Without it, one broken machine fails many parts, because that is faster than completing them. If
 its errors are transient, it keeps its parts, and the job does not end. Neither does it if one part's call hangs in
 every process, and ignores its context.
 

@@ -52,6 +52,8 @@ func (r *partRun) attemptsAfter(before groups.Attempts, err error) groups.Attemp
 	r.hasProgressed = false
 	r.mu.Unlock()
 
+	before.WaitsFor = ""
+
 	// A call that was canceled by the drain timeout or by the loss of the partition has not failed.
 	isCanceled := r.run.Owned.Err() != nil && !errors.Is(err, balancer.ErrStalled)
 	if err == nil || isCanceled {
@@ -72,7 +74,13 @@ func (r *partRun) attemptsAfter(before groups.Attempts, err error) groups.Attemp
 
 	if delay > 0 {
 		after.RetryAt = time.Now().Add(delay).UTC()
-		after.Parked = delay >= parkFrom
+	}
+
+	switch {
+	case delay >= parkFrom:
+		after.WaitsFor = groups.WaitDelay
+	case delay == 0 && !r.isExhausted(after):
+		after.WaitsFor = groups.WaitBackoff
 	}
 
 	return after

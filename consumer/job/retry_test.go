@@ -101,25 +101,23 @@ func TestMaxAttempts_AppliesToEachPart(t *testing.T) {
 	})
 }
 
-// A part counts toward Capacity while it waits for its retry. Otherwise, in an outage, the process would take one part
-// after the other, and use up the attempts of all.
-func TestFailure_PartKeepsItsSlot(t *testing.T) {
+// A short delay usually comes from a rate limit, which more parts would only hit more often.
+func TestRetryAfter_ShortDelayKeepsSlot(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		var count tally
 		var failures atomic.Int32
 		p := f.start("a", Whole(func(_ context.Context, part Part) error {
-			if part.ID == "0" {
+			if part.ID == "0" && failures.Load() < 12 {
 				failures.Add(1)
-				return errBroken
+				return tenure.RetryAfter(5*time.Second, errBroken)
 			}
 			assert.EqualValues(t, 12, failures.Load())
 			count.add(part.ID)
 			return nil
-		}), parallelism(1), maxAttempts(12))
+		}), parallelism(1))
 
-		require.Len(t, p.failed(), 1)
-		require.Equal(t, once("1", "2", "3"), count.all())
-		require.EqualValues(t, 12, failures.Load())
+		require.NoError(t, p.result())
+		require.Equal(t, once(f.ids...), count.all())
 	})
 }
 

@@ -29,8 +29,9 @@ type part struct {
 
 	tries, earlierTries []*try // since the last step, and before it
 
-	due     time.Duration // from RetryAfter
-	delayed outcome
+	due              time.Duration // from RetryAfter
+	delayed          outcome
+	hasAskedForDelay bool // ever, even before a reset
 
 	hasEnded bool          // It has been done, or has failed, at some time.
 	doneAt   time.Duration // the latest time, or 0
@@ -47,7 +48,8 @@ type try struct {
 	fault     *fault // may be nil
 	mustCount bool   // as an attempt
 	mayCount  bool
-	hasDied   bool // with its process
+	hasDied   bool          // with its process
+	dueAt     time.Duration // the earliest end of its backoff, or 0
 }
 
 func (j *jobs) addPartition(p *partition) {
@@ -240,19 +242,37 @@ func (p *part) failed(c *call, t *try) {
 	t.mustCount = !c.fault.how.isTransient()
 	t.mayCount = t.mustCount
 
+	if c.fault.how != failAfter && c.fault.how != failPermanent {
+		failures := count(p.tries, func(earlier *try) bool { return earlier.token == t.token })
+		t.dueAt = t.at + c.by.shortestBackoff(failures)
+	}
+
 	if c.fault.how == failAfter {
 		p.due = t.at + c.fault.delay
 		p.delayed = t.outcome
+		p.hasAskedForDelay = true
 
 		// The member becomes ready as soon as all its parts wait like this, if only for an instant between two checks.
 		c.by.mayHaveWorked = true
 	}
 }
 
+// shortestBackoff returns the delay after consecutive failures, with the most jitter.
+func (m *member) shortestBackoff(failures int) time.Duration {
+	return min(m.program.retryDelay()<<min(max(failures-1, 0), 10), maxBackoff) / 2
+}
+
+// isBackingOff reports whether the part's last call has failed, and the next one cannot be due yet.
+func (p *part) isBackingOff() bool {
+	return len(p.tries) > 0 && p.world().now() < p.tries[len(p.tries)-1].dueAt
+}
+
 // startOver updates the model after a reset.
 func (p *part) startOver() {
 	now := p.world().now()
-	*p = part{p: p.p, poison: p.poison, doneAt: p.doneAt, openedAt: now, retriedAt: now}
+	*p = part{
+		p: p.p, poison: p.poison, hasAskedForDelay: p.hasAskedForDelay, doneAt: p.doneAt, openedAt: now, retriedAt: now,
+	}
 }
 
 // restore drops the recent steps from the part's ledger.
@@ -305,9 +325,15 @@ func (j *jobs) isResult(m *member, err error) bool {
 	return true
 }
 
-// checkPeriodically runs the job again if it has work, but no process that can do it.
+// checkPeriodically checks deadlines, and runs the job again if it has work, but no process that can do it.
 func (j *jobs) checkPeriodically() {
 	g := j.g
+	if g.w.isQuiet() {
+		for _, m := range g.liveMembers() {
+			m.failingPartsFreeTheirSlots()
+		}
+	}
+
 	isAbandoned := count(g.liveMembers(), func(m *member) bool { return !m.isBroken() }) == 0
 	if g.w.phase == phaseHealed && isAbandoned && !g.w.within(aftermath, j, !j.hasWork()) {
 		g.w.addMachine()

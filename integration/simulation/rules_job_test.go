@@ -17,6 +17,7 @@ func (p *part) checkStep(c *call, n int) {
 	p.partRetriesBackOff(c)
 	p.partAttemptsAreLimited(c)
 	c.capacityIsKept()
+	c.by.failingPartsAreLimited()
 	c.crashingPartsRunAlone()
 }
 
@@ -57,9 +58,8 @@ func (p *part) partRetriesBackOff(c *call) {
 		return
 	}
 
-	delay := min(c.by.program.retryDelay()<<min(len(tries)-1, 10), maxBackoff)
 	waited := c.began - tries[len(tries)-1].at
-	c.expectf(waited >= delay/2, "it comes %v after failure %d", waited, len(tries))
+	c.expectf(waited >= c.by.shortestBackoff(len(tries)), "it comes %v after failure %d", waited, len(tries))
 }
 
 // A part gets at most MaxAttempts calls without a step in the whole group, and none after a permanent error.
@@ -108,6 +108,35 @@ func (m *member) running() (all []*call) {
 // A process works on at most Capacity parts at a time.
 func (c *call) capacityIsKept() {
 	c.expectf(len(c.by.running()) <= c.by.options.Capacity, "its process runs %v", c.by.running())
+}
+
+// partsPerSlot is the part that runs, and those that a process sets aside.
+const partsPerSlot = 1 + 4
+
+// While a part waits for its backoff, another one gets its slot.
+func (m *member) failingPartsFreeTheirSlots() {
+	g := m.group
+	backingOff := count(m.owned(), func(p *partition) bool { return p.part.isBackingOff() })
+	hasFreeSlot := m.share()-backingOff < m.options.Capacity && m.share() < partsPerSlot*m.options.Capacity
+
+	isWaiting := func(p *partition) bool {
+		isAssigned := slices.ContainsFunc(g.members, func(other *member) bool { return other.isAssigned(p) })
+		return p.isWanted() && !isAssigned && !g.hasControl(groups.Pin, p.id) && !m.hasCallIn(p)
+	}
+
+	if i := slices.IndexFunc(g.partitions, isWaiting); i >= 0 && backingOff > 0 && m.accepts() {
+		next := g.partitions[i]
+		m.expectf(g.w.within(g.w.leaseTTL()+time.Second, [2]any{m, next}, !hasFreeSlot), "%v waits: %v", next, g)
+	}
+}
+
+// An outage does not walk through the job. Only requested delays and pins give a member more parts.
+func (m *member) failingPartsAreLimited() {
+	g := m.group
+	hasDelay := func(p *partition) bool { return p.part.hasAskedForDelay }
+	if !g.w.scenario.has("pin") {
+		m.expectf(m.share() <= partsPerSlot*m.options.Capacity+count(g.partitions, hasDelay), "it has too many: %v", g)
+	}
 }
 
 // A part runs alone after it has crashed two processes, or one if it has a single attempt left.

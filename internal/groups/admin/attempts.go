@@ -29,14 +29,14 @@ func EndDelay(ctx context.Context, s *groups.Store, since *groups.Snapshot, part
 		return false, err
 	}
 
-	// A record that is missing or corrupt has no delay.
+	// A record that is missing or corrupt has no delay, and neither has a part that only waits for a slot.
 	attempts, _ := record.Decode[groups.Attempts](stored.GetValue())
-	if attempts == (groups.Attempts{}) || attempts.Running != "" {
+	if attempts == (groups.Attempts{}) || attempts.Running != "" || attempts.WaitsFor == groups.WaitSlot {
 		return false, nil
 	}
 
 	attempts.RetryAt = time.Time{}
-	attempts.Parked = false
+	attempts.WaitsFor = ""
 
 	// The owner is asleep and does not watch the record, but reads it with its next claim. So we take the part away. If
 	// the delay ends between our read and the transaction, that would interrupt a call. But each call first changes the

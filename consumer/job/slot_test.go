@@ -1,0 +1,91 @@
+package job
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+)
+
+func TestSlots_FailingPartsDoNotHoldUpOthers(t *testing.T) {
+	run(t, 100, func(t *testing.T, f *fleet) {
+		// Every tenth part always fails. Alone, the others would take 15 s in six slots.
+		var done tally
+		handler := Whole(func(ctx context.Context, part Part) error {
+			if strings.HasSuffix(part.ID, "3") {
+				return errBroken
+			}
+
+			defer done.add(part.ID)
+			return work(ctx, time.Second)
+		})
+
+		a := f.start("a", handler)
+		f.start("b", handler)
+		f.start("c", handler)
+
+		<-time.After(20 * time.Second)
+		require.Len(t, done.all(), 90)
+		require.Len(t, a.failed(), 10)
+	})
+}
+
+func TestSlots_OutageReachesFivePartsPerSlot(t *testing.T) {
+	for name, failAfter := range map[string]time.Duration{"refused": time.Millisecond, "timed out": 20 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 100, func(t *testing.T, f *fleet) {
+				recovery := time.Now().Add(30 * time.Minute)
+
+				var failed tally
+				var running atomic.Int64
+				p := f.start("a", Whole(func(ctx context.Context, part Part) error {
+					defer running.Add(-1)
+					assert.LessOrEqual(t, running.Add(1), int64(2))
+
+					if time.Now().After(recovery) {
+						return nil
+					}
+
+					failed.add(part.ID)
+					assert.NoError(t, work(ctx, failAfter))
+					return tenure.Transient(errBroken)
+				}), parallelism(2))
+
+				require.NoError(t, p.result())
+				require.LessOrEqual(t, len(failed.all()), 10)
+			})
+		})
+	}
+}
+
+func TestSlots_WaitingPartsMoveToIdleMembers(t *testing.T) {
+	run(t, 5, func(t *testing.T, f *fleet) {
+		began := time.Now()
+
+		var calls tally
+		handler := Whole(func(ctx context.Context, part Part) error {
+			if time.Since(began) < 2*time.Second {
+				return errBroken
+			}
+
+			calls.add(part.ID)
+			return work(ctx, 10*time.Minute)
+		})
+
+		// A short outage leaves a with all parts, although it has only one slot.
+		a := f.start("a", handler, parallelism(1))
+		f.awaitOwned(5)
+
+		// Another member takes those that wait, but not the one that runs.
+		f.start("b", handler, parallelism(4))
+		require.NoError(t, a.result())
+		require.Less(t, time.Since(began), 11*time.Minute)
+		require.Equal(t, once(f.ids...), calls.all())
+	})
+}
