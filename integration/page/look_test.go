@@ -98,7 +98,7 @@ func TestPictures(t *testing.T) {
 		wait()
 	}
 	f.publishLags()
-	take("group-light", 1280, 860, false)
+	take("group-light", 1280, 750, false)
 	take("group-dark", 1280, 860, true)
 	take("group-phone", 390, 844, true)
 	b.Go(url + "/#/local/invoices/2026-05")

@@ -326,6 +326,8 @@ const showSummary = () => {
     ["Events/s", count(rate)],
     ["Oldest checkpoint", ago(oldest) || "none"],
   ];
+  const behind = [...partitions.rows.values()].reduce((most, e) => Math.max(most, e.record.lag_seconds ?? -1), -1);
+  if (behind >= 0) values.splice(3, 0, ["Furthest behind", duration(behind)]);
   if (g.lag >= 0) values.splice(3, 0, ["Lag", count(g.lag)]);
   if (g.failing > 0) values.splice(1, 0, ["Failing", count(g.failing), true]);
   const failed = g.failed, parts = { done: g.finished, running: g.owned, waiting: g.waiting + g.unowned, failed };
