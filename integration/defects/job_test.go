@@ -20,6 +20,12 @@ func jobs() []Defect {
 		{"Each restart retries the failed parts", []build.Edit{
 			edit(job, "job.go", `err != nil || len(found.open) > 0`, `err != nil`),
 		}, Finder{job, "TestRun_EndsAlthoughPartsCrashProcess"}},
+		{"A failing part keeps its slot", []build.Edit{
+			edit(job, "retry.go", `after.WaitsFor = groups.WaitBackoff`, ``),
+		}, Finder{job, "TestSlots_FailingPartsDoNotHoldUpOthers"}},
+		{"An outage walks through the whole job", []build.Edit{
+			edit("balancer/internal/planner", "want.go", `const backoffsPerSlot = 4`, `const backoffsPerSlot = 4000`),
+		}, Finder{job, "TestSlots_OutageReachesFivePartsPerSlot"}},
 		{"A job joins the group of a stream", []build.Edit{
 			edit("internal/groups", "kind.go", `err == nil && kind != p.kind`, `err == nil && kind == ""`),
 		}, Finder{job, "TestKind_JobIsRefusedByStream"}},
