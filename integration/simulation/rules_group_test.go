@@ -162,7 +162,9 @@ func (m *member) gracesLast() {
 // It lasts no longer.
 func (m *member) gracesEnd() {
 	if w := m.process.w; m.options.Grace > 0 && m.hasLeft() {
-		hasEnded := m.group.records["grace/"+m.process.name] == ""
+		// Readers ignore a record without a lease, and only a planner deletes it.
+		isLeftOver := w.scenario.has("lose leases") && len(m.group.liveMembers()) == 0
+		hasEnded := m.group.records["grace/"+m.process.name] == "" || w.excuses(limitLostLeases, isLeftOver)
 		m.expectf(w.within(m.options.Grace+w.leaseTTL()/3, m, hasEnded || m.hasJustDiedDraining()), "it goes on")
 	}
 }
