@@ -50,13 +50,14 @@ fails with the class of its error, which is unclassified for nil. [Part].Attempt
 
 The attempts and the time set by RetryAfter are stored in etcd, so they hold across moves, deploys and crashes.
 
-While a part waits for its backoff, another one takes its slot, so failing parts do not hold up the others. Run
-eventually returns an [*Error] for them. A process sets aside at most 4 × Capacity such parts. So whatever the size of
-the job is, an outage fails at most 5 × Capacity parts per process in the time that MaxAttempts takes, and none if its
-errors are transient.
+While a part waits for its backoff, another one takes its slot, so a few failing parts do not hold up the others. Run
+eventually returns an [*Error] for them. A process sets aside at most 4 × Capacity such parts, and with 5 × Capacity it
+starts no new one. So whatever the size of the job is, an outage fails at most that many parts per process in the time
+that MaxAttempts takes, and none if its errors are transient.
 
-A part uses its attempts in the process that has it, and moves only if it has waited 10 s for a slot there. So set
-Options.Check. Without it, one broken machine fails many parts, because that is faster than completing them. If
+A part uses its attempts in the process that has it. It waits for a slot there, even if other processes are idle.
+
+So set Options.Check. Without it, one broken machine fails many parts, because that is faster than completing them. If
 its errors are transient, it keeps its parts, and the job does not end. Neither does it if one part's call hangs in
 every process, and ignores its context.
 

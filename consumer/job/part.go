@@ -108,14 +108,21 @@ func (j *Job) handle(ctx context.Context, run *driver.Run) error {
 func (r *partRun) attempt(ctx context.Context) (done bool, _ error) {
 	before := r.knownAttempts()
 
-	release, hasSlot := r.awaitSlot(ctx, before)
-	if !hasSlot {
+	units := int64(1)
+	if r.needsIsolation(before) {
+		units = int64(r.job.options.Capacity)
+		r.log.Warn("part has crashed processes, it runs in isolation", zap.Int("died", before.Crashes))
+	}
+
+	if r.job.working.Acquire(ctx, units) != nil {
+		// The part is draining, and the attempt has not begun.
 		return false, nil
 	}
 
+	release := sync.OnceFunc(func() { r.job.working.Release(units) })
 	defer release()
 
-	// If a call is canceled but ignores its context, it would keep its slot, and block other parts.
+	// If a call is canceled but ignores its context, it would keep its units, and block other parts.
 	defer context.AfterFunc(r.run.Owned, release)()
 
 	// The record says that the attempt is running until endAttempt replaces it. If the process dies before that, the next

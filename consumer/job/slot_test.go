@@ -64,28 +64,21 @@ func TestSlots_OutageReachesFivePartsPerSlot(t *testing.T) {
 	}
 }
 
-func TestSlots_WaitingPartsMoveToIdleMembers(t *testing.T) {
-	run(t, 5, func(t *testing.T, f *fleet) {
-		began := time.Now()
-
-		var calls tally
-		handler := Whole(func(ctx context.Context, part Part) error {
-			if time.Since(began) < 2*time.Second {
-				return errBroken
+// Retries that are due take turns with new parts, even if together they could keep all slots busy.
+func TestSlots_SlowFailuresDoNotStarveOthers(t *testing.T) {
+	run(t, 10, func(t *testing.T, f *fleet) {
+		var done tally
+		f.start("a", Whole(func(ctx context.Context, part Part) error {
+			if part.ID < "3" {
+				_ = work(ctx, 30*time.Second)
+				return tenure.Transient(errBroken)
 			}
 
-			calls.add(part.ID)
-			return work(ctx, 10*time.Minute)
-		})
+			done.add(part.ID)
+			return nil
+		}), parallelism(1))
 
-		// A short outage leaves a with all parts, although it has only one slot.
-		a := f.start("a", handler, parallelism(1))
-		f.awaitOwned(5)
-
-		// Another member takes those that wait, but not the one that runs.
-		f.start("b", handler, parallelism(4))
-		require.NoError(t, a.result())
-		require.Less(t, time.Since(began), 11*time.Minute)
-		require.Equal(t, once(f.ids...), calls.all())
+		<-time.After(30 * time.Minute)
+		require.Len(t, done.all(), 7)
 	})
 }

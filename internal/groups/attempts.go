@@ -30,7 +30,7 @@ type Attempts struct {
 	// RetryAt is the time before which the handler does not want to be called again, by the clock of its machine.
 	RetryAt time.Time `json:"retry_at,omitzero"`
 
-	// WaitsFor tells the planner why the part is not running. It is empty if the part keeps its slot.
+	// WaitsFor tells the planner why the part needs no slot now. It is empty if the part keeps its slot.
 	WaitsFor Wait `json:"waits_for,omitzero"`
 
 	// Running is a nonce that is set only while a call runs. Count includes that call.
@@ -46,7 +46,6 @@ type Wait string
 const (
 	WaitDelay   Wait = "delay"   // a long delay that its handler has requested; it frees its slot
 	WaitBackoff Wait = "backoff" // it frees its slot, unless too many of its owner's parts do
-	WaitSlot    Wait = "slot"    // it is due, but other parts have all slots; another member may take it
 )
 
 // BeginAttempt counts an attempt of a part. known is the previous result of BeginAttempt or [Store.EndAttempt], or zero
@@ -58,27 +57,14 @@ const (
 //
 // Errors: [tenure.ErrOwnershipLost]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known Attempts) (Attempts, error) {
-	return s.replaceAttempts(ctx, part, known, Attempts{
+	key := s.Session.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
+	checkpoint := s.Session.Keys.Key(part.Group, record.KindCheckpoint, part.PartitionID)
+	begun := Attempts{
 		Count:   known.Count + 1,
 		Crashes: known.Crashes,
 		Error:   known.Error,
 		Running: s.Session.NewID(),
-	})
-}
-
-// OfferPart records that a part waits for a slot, and returns the new record. If the record does not match known, it
-// only reads it, like [Store.BeginAttempt], whose errors it also has.
-func (s *Store) OfferPart(ctx context.Context, part tenure.Ownership, known Attempts) (Attempts, error) {
-	offered := known
-	offered.WaitsFor = WaitSlot
-
-	return s.replaceAttempts(ctx, part, known, offered)
-}
-
-// replaceAttempts writes and returns next if the record matches known. Otherwise it returns the attempts so far.
-func (s *Store) replaceAttempts(ctx context.Context, part tenure.Ownership, known, next Attempts) (Attempts, error) {
-	key := s.Session.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
-	checkpoint := s.Session.Keys.Key(part.Group, record.KindCheckpoint, part.PartitionID)
+	}
 
 	result, err := s.commitOne(ctx, txn.Cond{
 		If: []clientv3.Cmp{
@@ -87,13 +73,12 @@ func (s *Store) replaceAttempts(ctx context.Context, part tenure.Ownership, know
 			// If an earlier owner has left attempts that we have not seen, we would start the count again.
 			txn.Unchanged(key, known.revision),
 		},
-		Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(next)))},
+		Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(begun)))},
 		Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(checkpoint)} },
 	})
 
 	if err != nil || result.Succeeded {
-		next.revision = result.Revision
-		return next, err
+		return begun, err
 	}
 
 	// If the record is unchanged, it was the fence that failed.
@@ -115,9 +100,9 @@ func (s *Store) replaceAttempts(ctx context.Context, part tenure.Ownership, know
 	case "":
 		// The latest call has ended in an orderly way.
 		return found, nil
-	case next.Running:
+	case begun.Running:
 		// An earlier copy of the request succeeded, and its response was lost.
-		return next, nil
+		return begun, nil
 	}
 
 	// The process died during a call. Steps do not rewrite the record, so a later checkpoint means that the attempts in

@@ -180,8 +180,6 @@ func (s *state) losses(ownerID string, w wanted) []groups.Handover {
 			reason = s.reasonFor(id, ownerID)
 		case isPaused:
 			reason = pause.PausedBy()
-		case s.isSurplus(id, ownerID):
-			reason = reasonSurplus
 		default:
 			reason = "no member accepts it"
 		}
@@ -195,8 +193,6 @@ func (s *state) losses(ownerID string, w wanted) []groups.Handover {
 
 	return losses.all
 }
-
-const reasonSurplus = "it has waited for a free slot"
 
 // reasonFor returns why a partition moves away from a member that is present. It prefers the reason of a control, which
 // is more helpful than the latest change of the group.
@@ -220,10 +216,6 @@ func (s *state) reasonFor(id, from string) string {
 		case c.Reason != "":
 			return c.Reason
 		}
-	}
-
-	if s.isSurplus(id, from) {
-		return reasonSurplus
 	}
 
 	// In a common outage, the member fails its check too, but the partition moves for another reason.

@@ -53,7 +53,7 @@ func want(s *state) wanted {
 
 	for partition, id := range s.partitions {
 		in.Owner[partition] = at.of(s.previousOwners[partition])
-		in.Pin[partition] = s.pin(id, s.previousOwners[partition], at)
+		in.Pin[partition] = s.pin(id, in.Owner[partition], at)
 		_, in.Paused[partition] = s.group.Controls.Paused[id]
 	}
 
@@ -166,74 +166,48 @@ func (s *state) medianHealth() int {
 	return levels[(len(levels)-1)/2]
 }
 
+// backoffsPerSlot limits the failing parts that a member sets aside. Otherwise an outage would reach the whole job.
+const backoffsPerSlot = 4
+
 // capacity returns the number of partitions that a member may be assigned, or 0 for no limit.
+//
+// A member of a job takes other parts while its own wait for a retry. It still never handles more parts at a time
+// than its capacity, see package job.
 func (s *state) capacity(m groups.MemberRecord) int {
 	if !s.isJob || m.Capacity == 0 {
 		return m.Capacity
 	}
 
-	// When a retry begins, the extra capacity goes away. That must not interrupt a part that has used it.
-	parts := s.partsOf(m)
-	return max(parts.limit, parts.assigned-parts.offered)
-}
-
-// backoffsPerSlot limits the failing parts that a member sets aside. Otherwise an outage would fail the whole job.
-const backoffsPerSlot = 4
-
-// partCounts describes the parts that a member of a job has.
-type partCounts struct {
-	assigned int
-	offered  int // those that have waited long for a slot
-
-	// limit is how many it should have: its capacity, and more for those that wait for a retry. It still never handles
-	// more parts at a time than its capacity, see package job.
-	limit int
-}
-
-func (s *state) partsOf(m groups.MemberRecord) (parts partCounts) {
-	delayed, backingOff := 0, 0
+	var assigned, delayed, backingOff int
 	for _, id := range s.assignments[m.OwnerID].Partitions {
 		partition, isActive := slices.BinarySearch(s.partitions, id)
 		if !isActive || s.previousOwners[partition] != m.OwnerID {
 			continue
 		}
 
-		parts.assigned++
+		assigned++
 		switch s.group.Controls.Attempted[id].WaitsFor {
 		case groups.WaitDelay:
 			delayed++
 		case groups.WaitBackoff:
 			backingOff++
-		case groups.WaitSlot:
-			parts.offered++
 		}
 	}
 
-	parts.limit = m.Capacity + delayed + min(backingOff, backoffsPerSlot*m.Capacity)
-	return parts
-}
-
-// isSurplus reports whether a part waits for a slot on a member that has too many.
-func (s *state) isSurplus(id, ownerID string) bool {
-	m, isPresent := s.members.present[ownerID]
-	if !isPresent || s.group.Controls.Attempted[id].WaitsFor != groups.WaitSlot {
-		return false
-	}
-
-	parts := s.partsOf(m)
-	return parts.assigned > parts.limit
+	// When a retry begins, the extra capacity goes away. That must not interrupt a part that has used it.
+	extra := delayed + min(backingOff, backoffsPerSlot*m.Capacity)
+	return max(m.Capacity+extra, assigned)
 }
 
 // pin returns the member that a partition is tied to, or [plan.None]. A pin to a member that takes no part in the plan
 // has no effect.
-func (s *state) pin(id, ownerID string, at memberIndex) int32 {
+func (s *state) pin(id string, owner int32, at memberIndex) int32 {
 	pinned := at.of(s.group.Controls.Pinned[id].OwnerID)
 
 	// A part of a job stays on its member, because a handler that is interrupted may have to start over.
 	_, isStaying := slices.BinarySearch(s.staying, id)
-	isKeptPart := s.isJob && !s.isSurplus(id, ownerID)
-	if pinned == plan.None && (isKeptPart || isStaying) {
-		return at.of(ownerID)
+	if pinned == plan.None && (s.isJob || isStaying) {
+		return owner
 	}
 
 	return pinned

@@ -31,7 +31,7 @@ type scene struct {
 	newcomers                  string // those without an assignment
 
 	lacks, overdue, excluded, pinned on
-	parked, backingOff, offered      string // partitions
+	parked, backingOff               string // partitions
 }
 
 // on holds members by partition.
@@ -126,9 +126,7 @@ func (c scene) controls() groups.Controls {
 		controls.Pinned[partition] = groups.Control{OwnerID: id, SetBy: "ann"}
 	}
 
-	waiting := map[groups.Wait]string{
-		groups.WaitDelay: c.parked, groups.WaitBackoff: c.backingOff, groups.WaitSlot: c.offered,
-	}
+	waiting := map[groups.Wait]string{groups.WaitDelay: c.parked, groups.WaitBackoff: c.backingOff}
 	for wait, partitions := range waiting {
 		for partition := range strings.SplitSeq(partitions, "") {
 			controls.Attempted[partition] = groups.Attempts{WaitsFor: wait}
@@ -233,12 +231,8 @@ func TestWant_ObeysConstraints(t *testing.T) {
 			scene{job: true, members: "a", owners: "aaaa--", capacity: 1, backingOff: "0123"}, "aaaaa-"},
 		"only four backoffs for each slot make room": {
 			scene{job: true, members: "a", owners: "aaaaa-", capacity: 1, backingOff: "01234"}, "aaaaa-"},
-		"an offered part moves to a free slot": {
-			scene{job: true, members: "ab", owners: "aa", capacity: 1, offered: "0"}, "ba"},
-		"an offered part waits unowned if no slot is free": {
-			scene{job: true, members: "ab", owners: "aab", capacity: 1, offered: "0"}, "-ab"},
-		"an offered part stays where it has a slot": {
-			scene{job: true, members: "ab", owners: "aa", capacity: 2, offered: "0"}, "aa"},
+		"an operator can release a part that is set aside": {
+			scene{job: true, members: "ab", owners: "aa", capacity: 1, backingOff: "0", excluded: on{"0": "a"}}, "ba"},
 		"which goes on when the delay is over": {
 			scene{job: true, members: "a", owners: "aa-", capacity: 1}, "aa-"},
 	} {
@@ -505,7 +499,7 @@ func randomJob(random *rand.Rand) *state {
 		controls.Excluded[id] = map[string]groups.Control{member(): {}}
 	}
 
-	for _, wait := range []groups.Wait{groups.WaitDelay, groups.WaitBackoff, groups.WaitSlot} {
+	for _, wait := range []groups.Wait{groups.WaitDelay, groups.WaitBackoff} {
 		for _, id := range some() {
 			controls.Attempted[id] = groups.Attempts{WaitsFor: wait}
 		}

@@ -29,9 +29,9 @@ func EndDelay(ctx context.Context, s *groups.Store, since *groups.Snapshot, part
 		return false, err
 	}
 
-	// A record that is missing or corrupt has no delay, and neither has a part that only waits for a slot.
+	// A record that is missing or corrupt has no delay.
 	attempts, _ := record.Decode[groups.Attempts](stored.GetValue())
-	if attempts == (groups.Attempts{}) || attempts.Running != "" || attempts.WaitsFor == groups.WaitSlot {
+	if attempts == (groups.Attempts{}) || attempts.Running != "" {
 		return false, nil
 	}
 

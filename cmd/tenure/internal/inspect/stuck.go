@@ -31,7 +31,7 @@ type standstills struct {
 	job  jobProgress
 }
 
-// jobProgress tells whether the unowned parts of a job only wait for their turn.
+// jobProgress tells whether the parts of a job that are not running only wait for their turn.
 type jobProgress struct {
 	done, failed int  // parts, at the last observation
 	hasAdvanced  bool // a checkpoint has, since then
@@ -100,11 +100,18 @@ func (all *standstills) add(s *groups.Snapshot, now time.Time) {
 func (all *standstills) observe(v *View, checkpoints map[string]tenure.Checkpoint, now time.Time) {
 	takesTurns := v.Summary.Job && all.job.observe(v)
 
+	isOverCapacity := make(map[string]bool)
+	for _, m := range v.Members {
+		isOverCapacity[m.OwnerID] = len(m.Partitions) > m.Capacity
+	}
+
 	before := all.partitions
 	all.partitions = make(map[string]*standstill, len(before))
 
 	for _, p := range v.Partitions {
-		waitsForTurn := p.OwnerID == "" && takesTurns
+		// A part that has failed once is set aside, and its retry may wait for hours behind the one that took its slot.
+		isSetAside := p.Condition.State == Failing && isOverCapacity[p.OwnerID]
+		waitsForTurn := takesTurns && (p.OwnerID == "" || isSetAside)
 		if p.Condition.HasEnded() || waitsForTurn {
 			continue
 		}

@@ -196,7 +196,7 @@ func (f *fleet) consumeConcurrently(concurrency int, handler consumer.Handler[in
 }
 
 // runJob starts member a of a job whose parts run one after another.
-func (f *fleet) runJob(parts int, do func(context.Context, job.Part) error) {
+func (f *fleet) runJob(parts int, handler job.Handler) {
 	ids := make([]string, parts)
 	for i := range ids {
 		ids[i] = strconv.Itoa(i)
@@ -204,7 +204,7 @@ func (f *fleet) runJob(parts int, do func(context.Context, job.Part) error) {
 
 	f.start([]string{"a"}, func(client *clientv3.Client, options balancer.Options) (program, error) {
 		options.Capacity = 1
-		return job.New(client, f.lag.group(), balancer.Fixed(ids...), job.Whole(do), &job.Options{Options: options})
+		return job.New(client, f.lag.group(), balancer.Fixed(ids...), handler, &job.Options{Options: options})
 	})
 }
 

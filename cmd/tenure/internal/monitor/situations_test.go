@@ -202,7 +202,7 @@ func TestSituations_Outages(t *testing.T) {
 	// No part fails for 5 minutes: each uses up its attempts before that.
 	pages(t, "a job's destination is down", withoutLag, pageWithin, func(f *fleet) {
 		pass(warmUp)
-		f.runJob(100, func(context.Context, job.Part) error { return errDown })
+		f.runJob(100, job.Whole(func(context.Context, job.Part) error { return errDown }))
 	})
 
 	pages(t, "the broker is down", anyStream, pageWithin, func(f *fleet) {
@@ -391,11 +391,11 @@ func takes(d time.Duration) consumer.Handler[int64] {
 	})
 }
 
-func partOf(d time.Duration) func(context.Context, job.Part) error {
-	return func(ctx context.Context, _ job.Part) error {
+func partOf(d time.Duration) job.Handler {
+	return job.Whole(func(ctx context.Context, _ job.Part) error {
 		background.Pause(ctx, d)
 		return ctx.Err()
-	}
+	})
 }
 
 // atBadEvent returns a handler that succeeds, except that it calls do for one event of one partition.

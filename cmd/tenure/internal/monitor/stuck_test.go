@@ -1,11 +1,15 @@
 package monitor
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/consumer/job"
 )
 
 // requireStuck checks the metric and the page.
@@ -52,6 +56,28 @@ func TestStuck_EndsIfIdleStreamGetsOwner(t *testing.T) {
 		// No event ever arrives, so no checkpoint advances.
 		f.consume(takes(0), "b")
 		pass(2 * time.Minute)
+		f.requireStuck(0)
+	})
+}
+
+func TestStuck_NotIfRetryWaitsBehindLongPart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, lagUnknown)
+
+		// Both parts fail in a short outage. Then one of them keeps the only slot.
+		recovery := time.Now().Add(20 * time.Second)
+		f.runJob(2, job.Steps(func(ctx context.Context, _ job.Part, steps *int) (bool, error) {
+			if time.Now().Before(recovery) {
+				return false, errDown
+			}
+
+			background.Pause(ctx, busy)
+			*steps++
+			return false, nil
+		}))
+
+		pass(10 * time.Minute)
+		require.Len(t, f.page.Groups.failing(f.lag.group()), 1)
 		f.requireStuck(0)
 	})
 }
