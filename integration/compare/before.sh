@@ -19,6 +19,7 @@ trap 'git worktree remove --force "$folder/before"; rm -rf "$folder"' EXIT
 git worktree add --quiet --detach "$folder/before" "$commit"
 find "$folder/before/integration/compare" -name '*_test.go' ! -name driver_test.go -delete
 find . -name '*_test.go' ! -name driver_test.go -exec cp {} "$folder/before/integration/compare/" \;
+cp go.mod go.sum "$folder/before/integration/compare/"
 build() { # name, repository directory
 	(cd "$2" && go build -o "$folder/$1.tenure" ./cmd/tenure)
 	(cd "$2/integration/compare" && go test -c -o "$folder/$1.test" .)
@@ -78,7 +79,7 @@ measure "load: 1,000 partitions, 0.1 ms per call" TestLoad_ShortCalls
 names=("partitions lost" "time per event, µs")
 measure "load: calls that wait, in a busy process" TestLoad_WaitingCalls
 names=("CPU time, ms" "time, ms" "CPU time relative to a small job")
-measure "load: a part at the end of a job of 10,000" TestLoad_EndOfJob
+measure "load: a part at the end of a job of 100,000" TestLoad_EndOfJob
 names=("heap, KiB")
 measure "load: an idle partition after 200 events" TestLoad_IdlePartition
 names=("CPU time, µs")
@@ -147,7 +148,7 @@ limit() { # title, column, limit, name of the figure
 limit "load: 300 partitions, 10 ms per call" 2 0 "partitions lost"
 limit "load: 1,000 partitions, 0.1 ms per call" 2 0 "partitions lost"
 limit "load: calls that wait, in a busy process" 1 0 "partitions lost"
-limit "load: a part at the end of a job of 10,000" 3 3 "CPU time relative to a small job"
+limit "load: a part at the end of a job of 100,000" 3 2 "CPU time relative to a small job"
 limit "load: an idle partition after 200 events" 1 20 "heap, KiB"
 limit "4 pods with 3 streams of 2 partitions" 1 1 "partition spread, pods started together"
 limit "4 pods with 3 streams of 2 partitions" 2 1 "partition spread, pods started one by one"

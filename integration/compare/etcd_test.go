@@ -23,9 +23,9 @@ type apart struct {
 	store     *groupstest.Store // without a lease
 }
 
-func newApart(t *testing.T) *apart {
+func newApart(t *testing.T, options ...etcdtest.Option) *apart {
 	t.Helper()
-	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
+	etcd := etcdtest.StartProcesses(t, 1, append([]etcdtest.Option{etcdtest.Defaults}, options...)...)
 	a := &apart{endpoints: etcd.Endpoints(), client: etcd.Client(t)}
 	var err error
 	a.store, err = groupstest.New(a.client, nil, nil)

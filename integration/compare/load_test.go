@@ -6,21 +6,17 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
-	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
@@ -354,86 +350,4 @@ func benchIdle(t *testing.T, m mode) figures {
 func TestLoad_IdlePartition(t *testing.T) {
 	commandToMeasure(t) // skips
 	fmt.Printf("FIGURES %.1f\n", idleHeap(newApart(t), 200)(t)[heapSize])
-}
-
-// endOfJob measures the last parts of a job: their rate, and the milliseconds of CPU time for each. A part takes 1 ms,
-// and two run at a time.
-func endOfJob(etcd *apart, parts, last int) candidate {
-	ids := make([]string, parts)
-	for i := range ids {
-		ids[i] = fmt.Sprintf("%06d", i)
-	}
-
-	return func(t *testing.T) measures {
-		group := newLoadGroup()
-		markFinished(t, etcd.client, group, ids[:parts-last])
-
-		// The measurement runs from the start of the first call to the start of the last one.
-		var mu sync.Mutex
-		var times []time.Time
-		var used []time.Duration
-		work := job.Whole(func(_ context.Context, part job.Part) error {
-			index, _ := strconv.Atoi(part.ID) // It is a number.
-			assert.GreaterOrEqual(t, index, parts-last, "a finished part ran")
-
-			mu.Lock()
-			times = append(times, time.Now())
-			used = append(used, cpuTimeOf(t, os.Getpid()))
-			mu.Unlock()
-
-			<-time.After(time.Millisecond)
-			return nil
-		})
-
-		j, err := job.New(etcd.client, group, balancer.Fixed(ids...), work,
-			&job.Options{Options: balancer.Options{Capacity: 2}})
-		require.NoError(t, err)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
-		require.NoError(t, j.Run(ctx))
-		require.Len(t, times, last)
-
-		n := last - 1
-		return measures{
-			rate:    float64(n) / times[n].Sub(times[0]).Seconds(),
-			cpuTime: 1e3 * (used[n] - used[0]).Seconds() / float64(n),
-		}
-	}
-}
-
-// markFinished writes the records of finished parts, as docs/wire-format.md describes them. Running the parts would
-// take minutes.
-func markFinished(t *testing.T, etcd *clientv3.Client, group tenure.Group, parts []string) {
-	t.Helper()
-	for some := range slices.Chunk(parts, 100) {
-		var puts []clientv3.Op
-		for _, id := range some {
-			puts = append(puts, clientv3.OpPut("/tenure/v1/"+group.String()+"/control/finished/"+id, "{}"))
-		}
-		_, err := etcd.Txn(t.Context()).Then(puts...).Commit()
-		require.NoError(t, err)
-	}
-}
-
-const (
-	largeJob  = 10_000
-	lastParts = 120
-)
-
-func benchJob(t *testing.T, m mode) figures {
-	etcd := newApart(t)
-	last := pick(m, lastParts, 20)
-	s := interleave(t, m.longRounds(), endOfJob(etcd, largeJob, last), endOfJob(etcd, last, last))
-	return figures{
-		"CPU":  lessIsBetter(s[0][cpuTime], s[1][cpuTime]),
-		"rate": moreIsBetter(s[0][rate], s[1][rate]),
-	}
-}
-
-func TestLoad_EndOfJob(t *testing.T) {
-	commandToMeasure(t) // skips
-	etcd := newApart(t)
-	large := endOfJob(etcd, largeJob, lastParts)(t)
-	small := endOfJob(etcd, lastParts, lastParts)(t)
-	fmt.Printf("FIGURES %.1f %.1f %.1f\n", large[cpuTime], 1e3/large[rate], large[cpuTime]/small[cpuTime])
 }
