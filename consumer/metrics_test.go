@@ -102,3 +102,26 @@ func TestLagSeconds_IsAbsentWithoutTimes(t *testing.T) {
 		require.NotContains(t, testkit.ReadMetrics(t, p.Metrics()), lagSeconds)
 	})
 }
+
+func TestLagSeconds_OfLoopOmitsIdleTime(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// An event arrives every 10 minutes, and is flushed after 2.
+		events, arrival := steady(10*time.Minute, func(e *event) { e.Time = time.Now() })
+		p := w.start(events, consumer.Loop(time.Hour, func(ctx context.Context, r *consumer.Receiver[int64]) error {
+			for {
+				if _, err := r.Receive(ctx, 1); err != nil {
+					return err
+				}
+
+				pass(2 * time.Minute)
+				r.AckAll()
+			}
+		}), options{})
+
+		pass(time.Until(arrival(1)) + time.Minute)
+		require.Equal(t, 60, testkit.ReadMetrics(t, p.Metrics())[lagSeconds])
+
+		pass(2 * time.Minute)
+		require.Subset(t, testkit.ReadMetrics(t, p.Metrics()), map[string]int{lagSeconds: 0})
+	})
+}

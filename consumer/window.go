@@ -73,6 +73,11 @@ func (w *ackWindow[T]) oldest() tenure.Position {
 
 // add appends an event.
 func (w *ackWindow[T]) add(at tenure.Position, published time.Time) place {
+	// The last event may have been acknowledged hours ago.
+	if w.size() == 0 {
+		w.times = w.times[:0]
+	}
+
 	if n := len(w.times); n == 0 || published.Unix() != w.times[n-1].time.Unix() {
 		w.times = append(w.times, datedIndex{index: w.to, time: published})
 	}
