@@ -149,7 +149,7 @@ groups:
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-bad-deploy
           summary: "Handlers are failing on {{ $labels.instance }}: {{ $labels.reason }}"
-          description: They restart with a backoff of 1 s to 1 min, and their partitions stay with this member.
+          description: They are retried, and their partitions stay with this member.
       - alert: TenureHandlersOverdue
         expr: tenure_handlers_overdue > 0
         for: 1m

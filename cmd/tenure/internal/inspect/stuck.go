@@ -252,5 +252,5 @@ func (v *View) Unknown() string {
 		return "The lag is unknown, and one look cannot tell an idle partition from a stuck one."
 	}
 
-	return "Events are waiting, and one look cannot tell whether they are being handled."
+	return "One look cannot tell whether the checkpoints keep advancing."
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/consumer/job"
 )
 
@@ -32,6 +33,13 @@ func TestStuck_LastsFromLimitUntilProgress(t *testing.T) {
 
 		pass(time.Minute)
 		f.requireStuck(4)
+
+		// One cause is one problem.
+		v := f.page.Groups.live(f.lag.group(), nil, time.Now()).View
+		findings := v.Findings(v, time.Now())
+		require.Len(t, findings, 1)
+		require.Equal(t, inspect.Problem, findings[0].Severity)
+		require.Equal(t, "partitions 0 1 2 3 are stuck and unowned: the group has no members", findings[0].What)
 
 		// A new owner alone is no progress.
 		f.consume(takes(time.Minute), "c")
