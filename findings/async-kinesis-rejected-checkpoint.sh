@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # async-kinesis 3.0.1 (Python) stores a checkpoint in Redis although it rejects it, and then rejects the owner's.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: a worker that has lost its shard during a pause gets an error for its late checkpoint. The new owner and its
 #           checkpoint are not affected.
 # Seen:     the checkpointer first replaces the shard's record, and then checks whose it was. So the rejected checkpoint

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Avro's C library 1.11.1 (Debian's libavro) cannot read old events after the schema got an optional field.
 #
+# Needs:    Debian 12, Node 20, gcc.
 # Expected: the old payment, with the new field's default. That is how Avro lets a schema grow, and schema registries
 #           call this change compatible. avsc 5.7.9 (npm) reads it that way.
 # Seen:     an error instead of the payment. The library does not support defaults, in any of its functions that read

@@ -2,6 +2,7 @@
 # Three Avro libraries for Go cannot read each other's events if the schema has a timestamp: goavro v2.15.0,
 # hamba/avro v2.31.0 and twmb/avro v1.11.0.
 #
+# Needs:    Go 1.26.
 # Expected: an event in Avro's single-object encoding starts with a fingerprint of its schema. The specification defines
 #           it, so what one library writes, each can read with the same schema.
 # Seen:     each library computes another fingerprint, and refuses the events of the other two. They agree if the field

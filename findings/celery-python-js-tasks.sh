@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # celery-node 0.5.9 (npm) runs tasks from Celery 5.2.6 (Python) at the wrong time, and only the first one of a chain.
 #
+# Needs:    Debian 12, Node 20, Python 3.
 # Expected: workers in Python and Node handle a task alike. Its message says when it starts and expires, and which task
 #           follows it.
 # Seen:     the Node worker reads only the name and the arguments. It sends a reminder for tomorrow at once, and makes

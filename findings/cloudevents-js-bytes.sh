@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # cloudevents 10.0.0 (npm) delivers binary data with four bytes for each byte that was sent.
 #
+# Needs:    Node 20.
 # Expected: a handler that writes event.data to a file or sends it on gets the bytes of the sender, as it does if the
 #           event arrives in binary mode.
 # Seen:     in structured mode, where the data is in the JSON as data_base64, event.data is a Uint32Array. Each byte is a

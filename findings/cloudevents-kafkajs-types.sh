@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # cloudevents 10.0.0 and kafkajs 2.2.4 (npm): an event that arrives from Kafka has a type that equals no type.
 #
+# Needs:    Node 20.
 # Expected: Kafka.toEvent(message) turns the message that kafkajs passes to eachMessage into the event that was sent, or
 #           says that it cannot.
 # Seen:     kafkajs delivers headers as buffers. cloudevents takes them over as they are, without an error, also with

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # consistent-hash 1.2.2 (npm) gives a worker that joins all the keys of another one, which then gets none.
 #
+# Needs:    Node 20.
 # Expected: a new worker takes a share of the keys from each of the others, and all services find the same owners. The
 #           documentation has the option 'uniform' for that: by default, workers get random places on the ring.
 # Seen:     the fourth worker replaces the second, and the fifth replaces the fourth. The library places a worker that

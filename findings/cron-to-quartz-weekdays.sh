@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # cron-to-quartz 1.4.9 (npm) moves a job for Monday, Wednesday and Friday to Monday and Thursday.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: a cron schedule that is converted for Quartz runs on the same days. Cron numbers the days of the week from
 #           0, and Quartz from 1. So "1-5/2" becomes "2-6/2": from Monday to Friday, in steps of 2 days.
 # Seen:     cron-to-quartz adds 1 to each digit, and so to the step as well. It returns "2-6/3", which is valid, so no

@@ -2,6 +2,7 @@
 # @nicnocquee/dataqueue 1.24.0 (npm, job queue on PostgreSQL) never runs a job that is retried by hand after its last
 # attempt has failed.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: retryJob() lets a worker run the job again, as its documentation says, or reports that it cannot.
 # Seen:     it succeeds and sets the job to pending, but keeps the count of attempts. Workers skip a job that has used all
 #           of its attempts. So the job stays pending, and is no longer listed among the failed ones. The same call works

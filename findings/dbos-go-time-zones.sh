@@ -2,6 +2,7 @@
 # dbos-transact-golang v1.9.0 (Go, durable workflows on PostgreSQL) runs a scheduled job twice if its workers are in
 # different time zones.
 #
+# Needs:    Debian 12, Go 1.26.
 # Expected: the job runs once each day, however many workers there are. The documentation promises exactly one worker
 #           each time, and the schedule has a time zone of its own.
 # Seen:     the job runs twice. Each worker stores a run under the time when it is due, in the worker's own time zone.

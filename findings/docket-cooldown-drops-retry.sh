@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # pydocket 0.36.1 (Python, job queue on Redis) drops a task with a cooldown as a duplicate of itself.
 #
+# Needs:    Debian 12, Python 3.11 with venv.
 # Expected: a cooldown drops further submissions. A task that is submitted once is still retried after an error, and
 #           redelivered after its worker dies.
 # Seen:     the first attempt starts the cooldown, which then rejects the retry or the redelivery. The task leaves the

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # pydocket 0.36.1 (Python, job queue on Redis) reports a long-running task as recently started.
 #
+# Needs:    Debian 12, Python 3.11 with venv.
 # Expected: the start time of a running task in a snapshot is fixed, so a monitor can find stuck tasks by their age.
 # Seen:     the snapshot derives it from the message's idle time in Redis, which each renewal of the lease resets. While
 #           the worker is healthy, the age stays below the redelivery timeout. The task's own record has the true time.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # dramatiq 2.2.1 (Python) loses the messages that a worker has prefetched from its StubBroker when the worker stops.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: as with the RedisBroker, a graceful stop requeues them, and the next worker runs them.
 # Seen:     the stub's consumer inherits a requeue that does nothing. Of three jobs, the second never runs, and it is
 #           not among the dead letters.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @durable-streams/client 0.2.7 (npm) loses the first events of a producer that restarts.
 #
+# Needs:    Node 20.
 # Expected: the producer writes each event exactly once. After a restart it begins a new epoch, so that the server knows
 #           that its events are new. The guide says that the option autoClaim takes care of that.
 # Seen:     it begins with the first epoch again, and counts its batches of events from 0. The server has seen these

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @deliveryhero/dynamodb-lock 2.0.0 (npm) does not release locks when a process shuts down as the README shows.
 #
+# Needs:    Node 20.
 # Expected: releaseAllLocks releases all locks of the process, as releaseLock does with one. The README calls that a
 #           graceful shutdown.
 # Seen:     it deletes nothing from DynamoDB and only stops renewing. So with each deployment, the work stands still for a

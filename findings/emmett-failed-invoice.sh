@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @event-driven-io/emmett-postgresql 0.42.0 (npm, events on PostgreSQL) loses an event if one of its handlers fails.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: a consumer has a handler that sends invoices. If it throws an error, the handler stops, as the documentation
 #           says, and sends the invoice after a restart.
 # Seen:     that is so only if the handler is alone. If the consumer has another handler, which succeeds, the first one

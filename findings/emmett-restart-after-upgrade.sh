@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # @event-driven-io/emmett 0.42.0 (npm) always resumes a processor at the checkpoint of its version 1. The in-memory
-# checkpoint store hides that, because it ignores versions. Needs Debian 12 and Node 20.
+# checkpoint store hides that, because it ignores versions.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: a processor with version 2 resumes where it has stopped, as it does in memory.
 # Seen:     with PostgreSQL, each restart repeats all invoices since the upgrade, and no error is reported.
 set -euo pipefail

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # etcd3 1.1.2 (npm) and etcd's own tools give one lock to two owners.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: the lock "deploy" of etcd3 is also the lock "deploy" of etcdctl and of etcd's client for Go. So a service in
 #           Node, one in Go and a script exclude each other, as they do in the leader elections of these packages.
 # Seen:     both get the lock, and both deploy. etcd3 stores a key with the lock's name, while the others store their

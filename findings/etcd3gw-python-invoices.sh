@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # etcd3gw 2.0.0 (Python, locks and leases in etcd) lets all workers into a block that one lock guards.
 #
+# Needs:    Debian 12, Python 3.
 # Expected: a worker that reaches `with client.lock("invoices")` waits until the other one has left the block, or gets
 #           an error.
 # Seen:     both are in it at once, and each customer gets two invoices. The block tries to take the lock once, and runs

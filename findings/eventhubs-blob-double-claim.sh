@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @azure/eventhubs-checkpointstore-blob 2.0.0 (npm) can give one partition to two Event Hubs consumers.
 #
+# Needs:    Node 20.
 # Expected: if two consumers claim a partition that has had no owner yet, one gets it and the other is refused.
 # Seen:     both get it. The store checks a claim's etag only if it has one, and a partition's first claim has none. So
 #           consumers that start together on an empty container can open the same partitions and handle the same events.

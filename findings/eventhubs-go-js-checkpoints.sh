@@ -2,6 +2,7 @@
 # Event Hubs consumers in Go (azeventhubs v2.0.2) and Node (@azure/eventhubs-checkpointstore-blob 2.0.0) do not see each
 # other's checkpoints and partitions in the default consumer group.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: both SDKs store them alike, so that a group can have consumers in both languages, or move from one to the
 #           other. Azure's SDK teams agreed on one layout for that (issue 21352 of azure-sdk-for-go).
 # Seen:     this works for a group named billing. But the default group is named $Default, which Node's store writes in

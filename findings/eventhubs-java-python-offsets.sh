@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # After one checkpoint by azure-messaging-eventhubs 5.21.5 (Maven), Python can read no checkpoint of the group.
 #
+# Needs:    Node 20, Python 3 with venv, JDK 17, Maven.
 # Expected: a Java handler that calls updateCheckpoint() stores the event's offset and sequence number, whether it
 #           handles single events or batches. A Python consumer of the same group continues there.
 # Seen:     a handler of single events stores only the sequence number, without an error. Its context sets the

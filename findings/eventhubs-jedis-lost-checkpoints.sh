@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # azure-messaging-eventhubs-checkpointstore-jedis 1.0.0-beta.1 (Maven) lists the checkpoint of only one partition.
 #
+# Needs:    Debian 12, Python 3, JDK 17, Maven.
 # Expected: a consumer claims four partitions and writes a checkpoint for each. After a restart, it finds all four.
 # Seen:     it finds the one that it wrote first, and no call fails. Redis has all four. The store lists partitions from
 #           an index, and adds one only if the index or the partition's key is missing. But the claim has already

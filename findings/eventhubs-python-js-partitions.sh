@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # azure-eventhub 5.11.0 (Python) and @azure/event-hubs 6.0.4 (npm) send half of the keys to different partitions.
 #
+# Needs:    Debian 12, Node 20, Python 3.
 # Expected: both send a key's events to one partition, so that consumers get them in order. Their buffered producers
 #           choose the partition themselves, and use the hash function of the Event Hubs service for it.
 # Seen:     both compute the same hash. Half of the keys have a negative one, whose remainder is positive in Python and

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # evtstore 12.0.1 (npm, event sourcing) can skip an event when two processes store events in PostgreSQL at once.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: a handler receives every event of its streams, and its bookmark makes sure of that.
 # Seen:     an event gets its position when it is inserted, but a handler can read it only after the commit. If an event
 #           with a higher position is committed first, the bookmark moves past the lower one, and the handler never

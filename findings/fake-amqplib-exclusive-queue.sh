@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# @onify/fake-amqplib 3.7.0 (npm) allows no takeover if an exclusive queue is used as a lock. Needs Debian 12 and Node
-# 20.
+# @onify/fake-amqplib 3.7.0 (npm) allows no takeover if an exclusive queue is used as a lock.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: as with RabbitMQ 3.10, a standby cannot declare the queue while the leader is connected. The queue is
 #           deleted when the leader's connection closes, and a standby can then take over.
 # Seen:     the fake accepts the second declaration while the leader is connected. After the leader has left, the queue

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # @onify/fake-amqplib 3.7.0 (npm) hides the loss of a job when a worker acknowledges an old delivery on a new channel.
-# Needs Debian 12 and Node 20.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: a test of this mistake has the same result as with RabbitMQ 3.10. There, delivery tags start at 1 on each
 #           channel, so the old tag silently acknowledges another job, which is lost if the worker fails again.
 # Seen:     the fake numbers deliveries across all channels. It rejects the old tag with error 406, and requeues the

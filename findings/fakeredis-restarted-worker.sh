@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # fakeredis 2.42.0 (Python) lets a worker claim a job that its restarted owner has just read again.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: as in Redis, XREADGROUP with ID 0 resets the idle time of the pending entries that it delivers again, so
 #           XAUTOCLAIM leaves them with their owner.
 # Seen:     fakeredis counts the delivery, but keeps the time of the first one. Both workers then run the job.

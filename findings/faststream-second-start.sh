@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # faststream 0.7.8 (Python, handlers for Redis streams) delivers a group's messages only until the service restarts.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: a group with last_id="0" starts at the beginning of the stream, and resumes after a restart.
 # Seen:     last_id has two meanings. If the subscriber creates the group, it is where the group starts, and new
 #           messages are delivered. If the group exists, it selects the consumer's pending messages, and new ones are

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # firm-queue 1.0.0 (Python, job queue on SQL databases) ignores a job's concurrency limit when an operator retries it.
 #
+# Needs:    Python 3.11 with venv.
 # Expected: jobs with one concurrency key and a limit of 1 run one at a time, even after retry_all_failed().
 # Seen:     the retry marks each job as ready without acquiring the key's semaphore, and workers do not check it. So the
 #           jobs that failed one by one during an outage all run concurrently afterwards.

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # firm-queue 1.0.0 (Python, job queue on SQL databases) does not recover a dead worker's job if all supervisors use
-# threads. Needs Python 3.11 with venv.
+# threads.
 #
+# Needs:    Python 3.11 with venv.
 # Expected: both kinds of supervisor recover a job once its worker's heartbeat is older than alive_threshold. The
 #           package's README offers crash recovery with either.
 # Seen:     ThreadSupervisor writes heartbeats, but never checks their age. At startup it recovers only jobs whose worker

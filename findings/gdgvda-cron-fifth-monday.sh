@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # gdgvda/cron v0.7.0 (Go, job scheduler) runs a job for the fifth Monday of a month on Saturdays and Fridays.
 #
+# Needs:    Go 1.26.
 # Expected: MON#5 is the fifth Monday, just as SUN#2 is the second Sunday in the documentation. Only some months have
 #           five Mondays, for example June and August of 2026. In the other months, the job does not run.
 # Seen:     it runs in every month. Where a month has four Mondays, the package counts on into the next month, but keeps

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # gearman 2.1.0 (npm, client of the job server Gearman) runs one of three jobs if they share their options.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: three orders, three jobs. Each one is submitted with the same options, for a background job.
 # Seen:     only the first order is shipped, and there is no error. The client stores the first job's random id in the
 #           options that it was given, and finds it there for the next job. Gearman takes jobs with the same id for one,

@@ -2,6 +2,7 @@
 # gigq 0.5.1 (Python, job queue on SQLite) runs the steps that depend on a canceled job, once the operator has cleared the
 # completed jobs.
 #
+# Needs:    Python 3.11 with venv.
 # Expected: `gigq clear`, which is described as clearing completed jobs, does not change what the remaining jobs do.
 # Seen:     it also deletes canceled jobs, and a dependency that no longer exists counts as completed. So an order is
 #           shipped although its payment was canceled. A step whose dependency did complete gets None as that result.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # go-quartz v0.15.2 (Go, job scheduler) drops jobs if its workers are busy when they are due.
 #
+# Needs:    Go 1.26.
 # Expected: a job waits until a worker is free. The documentation of the worker limit says so.
 # Seen:     only one job waits. When the scheduler comes to the others, they are more than 100 ms late, and it skips
 #           them until their next run. A job that runs once has none. So if five reminders are due at the same time, one

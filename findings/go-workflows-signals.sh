@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # go-workflows v1.2.0 (Go, durable workflows) loses signals when a workflow continues as new.
 #
+# Needs:    Go 1.26.
 # Expected: a workflow that runs for years restarts now and then with its current state, to keep its history short. It
 #           keeps its ID, and the new run gets the signals that the old one has not received.
 # Seen:     they are lost, and nobody gets an error. Here ten payments wait for the worker, the workflow restarts after

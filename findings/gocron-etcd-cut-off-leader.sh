@@ -2,6 +2,7 @@
 # gocron-etcd-elector v1.0.1 (Go, leader election for gocron's schedulers) keeps a leader that has lost etcd, beside the
 # new one.
 #
+# Needs:    Go 1.26.
 # Expected: only the leader runs jobs, as gocron's documentation says. A leader that has not reached etcd for its TTL
 #           steps down, because etcd then lets another be elected.
 # Seen:     it stays the leader while the network loses its packets. The elector sees that its session has ended, but

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # groupmq 1.1.0 (npm, FIFO job groups on Redis) repeats a completed job out of order when its former worker fails late.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: the failure of an attempt whose job another worker has since completed is ignored.
 # Seen:     the failure requeues the completed job, if completed jobs are kept. It runs again after its successor in the
 #           group, and overwrites the successor's result.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # gue v5.8.0 (Go, a job queue on PostgreSQL) commits what a failed job has done in its transaction.
 #
+# Needs:    Debian 12, Go 1.26.
 # Expected: a job moves 50 euros from one account to another, in the transaction that the package offers for that. The
 #           first try fails after the first half, so PostgreSQL undoes it, and the second try moves the money.
 # Seen:     one account loses 100 euros, and the other one gets 50. When a job returns an error, the package stores the

@@ -2,6 +2,7 @@
 # The Go module hashring (serialx/hashring, version of 2020-07-27) gives one of four workers most of the keys, and
 # hashring 3.2.0 (npm) gives three of four keys to another worker.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: each worker gets about a quarter of the keys, the same ones from both. The Go module says that it is a port
 #           of Python's hash_ring, with libketama's algorithm. The npm package has an option to agree with hash_ring.
 # Seen:     one worker gets 62% of the keys in Go, and another 7%. libketama puts each worker on the ring at 160 points,

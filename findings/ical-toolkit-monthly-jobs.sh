@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # ical-toolkit 1.0.9 (npm, writes calendars) skips months of a monthly job.
 #
+# Needs:    Node 20.
 # Expected: invoices are written on the first day of each month, at 8:00 in Tokyo. The calendar is given this time zone,
 #           and the documentation says that the package takes care of the rest. So the job runs in every month.
 # Seen:     it runs in 7 months of 12. The package describes the time zone in the calendar, but writes the job's time in

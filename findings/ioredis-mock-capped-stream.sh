@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # ioredis-mock 8.13.1 (npm) reuses an entry ID once a stream has reached its MAXLEN.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: as in Redis, IDs keep growing when old entries are trimmed, so a reader can use the last one as a checkpoint.
 # Seen:     the ID is the stream's length plus one, which stops growing at the cap. Later entries share that ID, and XADD
 #           fails once the oldest entry has it too.

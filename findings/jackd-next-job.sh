@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # jackd 2.2.2 (npm, client of the job queue beanstalkd) returns two jobs as one.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: a program that asks for two jobs gets both, also if it is busy while they arrive.
 # Seen:     the first job's data goes on with the second job, and the second call never returns. If two answers arrive
 #           together, the client takes everything after the first line as the job's data, though that line says how

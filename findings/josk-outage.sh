@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # josk 5.0.0 (npm, scheduler for several servers) runs no job any more after a short outage of Redis.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: the jobs go on when Redis is back. Redis has kept them, and its client connects again.
 # Seen:     a failed request ends the loop that looks for due jobs, and nothing starts it again. So each server that
 #           notices the outage runs no job until it restarts. Its health check, ping(), still reports that all is well.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @codedependant/kubernetes-leader-election 1.0.1 (npm) leaves a group without a leader when the leader stops.
 #
+# Needs:    Node 20.
 # Expected: the leader releases the lease, and a standby takes it.
 # Seen:     no standby takes it. A process tries to become leader three times within a lease duration after its start,
 #           and then never again. So the work that only a leader does stops until another process starts.

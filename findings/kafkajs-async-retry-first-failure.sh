@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # A consumer with kafkajs-async-retry 1.0.0 (npm) stops for good when the first message fails.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: the consumer goes on with the other orders, and tries the failed one again after 5 s, the default. The
 #           package is made for that.
 # Seen:     the message goes to the topic for retries, and comes back at once. To let it wait there, the package pauses

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # kafkajs-buffer 1.0.2 (npm) accepts no more messages after a burst.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: the buffer holds a set number of messages, and refuses others with an error until Kafka has got those that
 #           wait. Then it accepts messages again.
 # Seen:     a message that is refused counts as one that waits, and nothing ever takes it off the count. So once as many

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @keyv/etcd 2.1.1 (npm, keeps Keyv's entries in etcd) stores nothing any more when its TTL has passed once.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: with a TTL of 10 seconds, each exchange rate stays in the cache for 10 seconds.
 # Seen:     a rate that is stored after 5 seconds is gone 7 seconds later, and from then on, none can be stored. All
 #           entries share the lease that the package gets at its start, and it never gets another one. If the TTL is

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # aws-kinesis-agg 4.2.8 (npm) swaps the partition keys of aggregated Kinesis records when some keys are numbers.
 #
+# Needs:    Node 20.
 # Expected: each record comes out of the aggregate with the partition key that it went in with.
 # Seen:     customer-9's record comes out under key 7, and 7's under customer-9, without an error. The writer moves keys
 #           that are whole numbers below 2^32 - 1 to the front of the aggregate's key table, in ascending order, while

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The mock cluster of librdkafka 2.16.0 (confluent-kafka 2.16.2, Python) accepts transactions without their guarantees.
 #
+# Needs:    Python 3 with venv.
 # Expected: a committed transaction stores the offsets that were sent to it. A read_committed consumer skips aborted
 #           records. A producer is fenced once another one has initialized the same transactional.id.
 # Seen:     every call succeeds, but the group has no offset, the aborted record is delivered, and the replaced producer

@@ -2,6 +2,7 @@
 # lifion-kinesis 1.3.3 (npm, consumer groups for Kinesis) loses the first records after a shard is split, if the group
 # had read none from that shard.
 #
+# Needs:    Node 20.
 # Expected: a running consumer receives every record that is written after its start, also across a split.
 # Seen:     it reads the new shards from their start only if it has a checkpoint in the old one. Otherwise it begins at
 #           the newest record, up to 20 s after the split, and never reads the records before that. So if you start the

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # miniredis v2.41.0 (Go, fake of Redis) counts a delivery each time a worker extends its claim on a stream entry.
 #
+# Needs:    Debian 12, Go 1.26.
 # Expected: as in Redis, XCLAIM and XAUTOCLAIM with JUSTID reset the idle time and leave the delivery count unchanged,
 #           so a worker can use them as a heartbeat.
 # Seen:     miniredis increments the count. A job that was delivered once and had five heartbeats shows six deliveries,

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # mochi-mqtt v2.7.9 (Go, an MQTT broker) sends the messages that a device has missed in random order.
 #
+# Needs:    Go 1.26.
 # Expected: a device that connects again gets the messages that have waited for it in the order in which they were sent.
 #           MQTT demands that for each topic.
 # Seen:     they arrive in another order each time. The broker sorts them by the second in which they were sent, and

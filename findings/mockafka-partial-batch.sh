@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # mockafka-py 0.2.3 (Python) commits all that a consumer has fetched from a partition, and for every group. The
-# reference is confluent-kafka 2.16.2 with librdkafka's mock cluster, not a Kafka broker. Needs Python with venv.
+# reference is confluent-kafka 2.16.2 with librdkafka's mock cluster, not a Kafka broker.
 #
+# Needs:    Python 3 with venv.
 # Expected: commit(message) commits up to that message, and only for the consumer's group.
 # Seen:     a consumer fetches three orders, commits the first, and stops. Its successor skips the other two, and a new
 #           group skips all three.

@@ -2,6 +2,7 @@
 # @asyncapi/modelina 5.10.1 (npm, generates types from AsyncAPI documents) writes Go types that lose fields which two
 # variants of an event share.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: a Go service reads each field of a valid event. A payment is by card or by transfer, and both have an order
 #           and an amount.
 # Seen:     order and amount are empty, without an error. The Go type embeds both variants, and Go's JSON package skips

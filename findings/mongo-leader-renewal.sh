@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # mongo-leader 1.6.7 (npm, leader election in MongoDB) replaces a healthy leader whenever its TTL has passed.
 #
+# Needs:    Node 20.
 # Expected: the leader renews its lock after half the TTL, as the README says, and so stays the leader.
 # Seen:     the renewal leaves the time unchanged from which MongoDB counts the TTL. So MongoDB deletes the lock, and
 #           another process is elected. The old leader hears of it at its next renewal. Until then, for up to half the

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Mosquitto 2.0.11 (MQTT broker in Debian 12) loses the messages of a worker that dies, even with quality of service 1.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: quality of service 1 means "at least once". So when a worker dies, another worker of the shared subscription
 #           gets the messages that it had not acknowledged. Section 4.8.2 of MQTT 5 recommends that.
 # Seen:     the broker deletes them with the dead worker's session, while the other worker idles. It also deletes those

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # moto 5.2.7 (Python, fake of AWS) keeps writing to closed Kinesis shards, and duplicates records when shards merge.
 #
+# Needs:    Python 3 with venv.
 # Expected: after a split or a merge, new records go to the open shards, and each record is stored once. A consumer that
 #           has read all of a closed shard gets no next iterator, and moves on to the children.
 # Seen:     new records still go to the closed parents, whose iterators never end. A merge also copies the parents' old

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # moto 5.2.7 (Python, fake of AWS) deduplicates a message in an SQS FIFO queue only until a worker deletes it.
 #
+# Needs:    Python 3 with venv.
 # Expected: as SQS documents, a deduplication ID counts for five minutes, even if its message has been deleted.
 # Seen:     a new message is compared only with those that are still in the queue. So a producer's retry is dropped if
 #           the worker is slow, and runs the job again if the worker has already finished.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # electreonwireless-native-aws-kcl-py 0.1.4 (Python, Kinesis consumers) gives no shard to workers that join later.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: the package promises rebalancing. If three workers join one that has 12 shards, each ends up with about 3.
 # Seen:     the first worker keeps all 12. A worker derives the fair share from the number of current owners, and does
 #           not count itself while it owns nothing. So 12 shards for one owner look fair, and it steals none. The new

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # nats-jobs 0.3.0 (npm, a job queue in NATS JetStream) runs a job twice if it has waited behind a long one.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: with one worker and no failure, each job runs once. While a job runs, the package tells NATS every few
 #           seconds that it still works on it.
 # Seen:     it does not tell so for the jobs that wait. It fetches up to ten each second and keeps them in memory. After

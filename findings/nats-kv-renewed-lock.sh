@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # nats.go v1.56.0 (Go) makes a lock in a NATS key-value bucket permanent when its holder renews it.
 #
+# Needs:    Go 1.26.
 # Expected: Update starts the key's time to live again, as its documentation says. If the holder dies, the lock expires.
 # Seen:     Update stores the key without a time to live. So after one renewal, the lock of a dead holder stays until
 #           somebody deletes it, and nobody else can get it.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # nats-server v2.15.3 (Go, JetStream) omits the first messages of a recreated stream from its mirror.
 #
+# Needs:    Go 1.26.
 # Expected: when a stream is deleted and recreated, its mirror copies the new messages, or reports an error.
 # Seen:     the mirror waits until the new stream passes the old one's last sequence number, and appends from there. It
 #           then has the old stream's first messages and the new one's last, without a gap in their numbers, and

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # nats.go v1.56.0 (Go, JetStream client) skips new messages that arrive before an ordered consumer's next fetch.
 #
+# Needs:    Go 1.26.
 # Expected: a consumer with DeliverNewPolicy receives every message that is published after it was created.
 # Seen:     an ordinary consumer does. An ordered one is recreated on the server for a fetch, and has no position until
 #           it has received a message, so "new" is evaluated again each time. A program that polls it receives nothing,

@@ -2,6 +2,7 @@
 # orbit.go/pcgroups v0.2.3 (Go, partitioned consumer groups for NATS JetStream) can move every partition when one
 # member leaves an elastic group.
 #
+# Needs:    Go 1.26.
 # Expected: the leaver's partitions move, to a spare member if there is one. The others stay.
 # Seen:     the library deals the partitions out by the members' places in alphabetical order. When the first name goes,
 #           everyone moves up one place: in a group with a partition for each member, every partition changes hands. The

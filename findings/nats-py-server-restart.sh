@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # nats-py 2.17.0 (Python, JetStream client) loses an ordered consumer's start position when the server restarts.
 #
+# Needs:    Go 1.26, Python 3 with venv.
 # Expected: a consumer that was started at its checkpoint continues from there after a restart of the server.
 # Seen:     only if it has received a message in between. The client recreates the consumer after the last sequence
 #           number that it has seen, which is initially 0, so one that was already caught up replays the whole stream.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # nats-server v2.15.3 (Go, JetStream) forgets the message IDs of finished jobs when it restarts.
 #
+# Needs:    Go 1.26.
 # Expected: a stream on disk deduplicates a message ID for its whole duplicate window, here an hour.
 # Seen:     it does so while the server runs, even after the job is acknowledged. But a restart rebuilds the IDs from
 #           the stored messages, and a work queue has deleted those that were acknowledged. So a producer that resends

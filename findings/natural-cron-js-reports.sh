@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # natural-cron.js 1.1.0 (npm, makes cron expressions of English phrases) runs a job "every 2 hours" 720 times a day.
 #
+# Needs:    Node 20.
 # Expected: users say in English when they want a report. "Every 2 hours" makes 12 reports a day, and "every day at 9 am
 #           and 5 pm" makes 2. "Every 15 minutes" and the documentation's own "every day at 2:55pm" are right.
 # Seen:     "every 2 hours" sends a report in each minute of every second hour, because the package leaves the minute

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # neoq v0.72.2 (Go, a job queue on PostgreSQL) stops all workers when one of them shuts down.
 #
+# Needs:    Debian 12, Go 1.26.
 # Expected: an update starts a new worker, and then shuts the old one down. The new one goes on with the jobs.
 # Seen:     no job runs any more. To end its own listener, a worker sends a message through PostgreSQL, and this message
 #           ends the listeners of all workers of the queue. They do not log it, and stay idle until they are restarted.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # oban 0.7.0 (Python, job queue on PostgreSQL) runs only one job when a test drains a queue without recursion.
-# Needs Debian 12, python3.12 with venv, and g++ to build the dependency erlpack.
 #
+# Needs:    Debian 12, python3.12 with venv, g++ (to build the dependency erlpack).
 # Expected: drain_queue(with_recursion=False) runs all waiting jobs, as documented, but not the jobs that they enqueue.
 # Seen:     it returns after the first job. A test that no job fails therefore passes, although the second one would fail.
 set -euo pipefail

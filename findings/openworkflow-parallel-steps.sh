@@ -2,6 +2,7 @@
 # openworkflow 0.10.1 (npm, durable workflows on PostgreSQL) repeats a step that has succeeded, if a parallel one fails
 # or sleeps.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: a step that has succeeded never runs again. The documentation promises it for parallel steps too, and shows
 #           them with Promise.all.
 # Seen:     the customer pays twice, without an error or warning. When one step fails or sleeps, the worker sets the

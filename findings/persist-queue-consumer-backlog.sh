@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # persist-queue 1.1.0 (Python, queue on SQLite) reports a backlog as empty, and a drained queue as not empty.
 #
+# Needs:    Python 3.11 with venv.
 # Expected: the size of a SQLiteAckQueue describes the stored queue, as its acked_count does.
 # Seen:     each instance counts the messages when it opens, and then tracks only its own calls. The consumer misses the
 #           backlog, its size becomes negative as it works, and the producer's never falls. ready_count does query the

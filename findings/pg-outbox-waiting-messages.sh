@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # pg-transactional-outbox 0.5.7 (npm, sends messages that are stored in PostgreSQL) loses messages that wait in line.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: each message is sent at least once, as the README promises. If one fails, it is tried again.
 # Seen:     after 30 s without news, PostgreSQL asks the listener how far it is. If a message is in work then, the
 #           listener answers when that is done, and counts all that wait behind it as sent. So if the next one fails or

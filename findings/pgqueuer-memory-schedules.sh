@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # pgqueuer 1.6.0 (Python, job queue) never advances a schedule's next run in its in-memory mode.
-# Needs Debian 12 and Python 3.11 with venv.
 #
+# Needs:    Debian 12, Python 3.11 with venv.
 # Expected: as with PostgreSQL, a daily job runs once a day, whichever other schedules exist.
 # Seen:     in memory, the job stays due after its first run, and runs again whenever the scheduler wakes up for another
 #           schedule. A test with only one schedule does not show this, because the scheduler sleeps until the next day.

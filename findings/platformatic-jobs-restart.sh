@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @platformatic/job-queue 0.5.0 (npm) loses the running job of a service that crashes, unless it has just started.
 #
+# Needs:    Node 20.
 # Expected: when the service is back, its job runs again after the visibility timeout. The README says that the reaper
 #           looks for such jobs when it starts.
 # Seen:     the reaper looks only at the jobs of registered workers. A worker registers when it starts, for twice the

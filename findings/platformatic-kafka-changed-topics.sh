@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @platformatic/kafka 2.15.0 (npm) leaves partitions unread while the members of a group have different subscriptions.
 #
+# Needs:    Go 1.26, Node 22 (or micromamba to install it).
 # Expected: during a rollout that adds or removes a topic, the member that subscribes to it reads all of it.
 # Seen:     both built-in assignors skip a topic that the leader does not subscribe to. Round robin also gives half of a
 #           topic to the member that has dropped it, and no member reads that half.

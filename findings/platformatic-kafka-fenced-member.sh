@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @platformatic/kafka 2.15.0 (npm) rejoins its group after it is fenced. The reference is kafka-ts 1.5.0.
 #
+# Needs:    Go 1.26, Node 22 (or micromamba to install it).
 # Expected: when a replacement starts with the same groupInstanceId, the old instance stops (KIP-345).
 # Seen:     the old instance rejoins and fences its replacement, which does the same. Both keep handling orders, and
 #           neither emits an error event. A comment in the package shows that the rejoin is deliberate.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @platformatic/kafka 2.15.0 (npm) repeats messages that a committed transaction has covered.
 #
+# Needs:    Go 1.26, Node 22 (or micromamba to install it).
 # Expected: the transaction commits the offset of each message that was added to it, for exactly-once processing. The
 #           docs add them in the handler of a stream's data event, which handles several messages at the same time.
 # Seen:     if addOffset is called while another call of it still runs, it sends nothing, and reports success. So of the

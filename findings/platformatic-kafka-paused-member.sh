@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @platformatic/kafka 2.15.0 (npm) resumes a paused stream when another member takes one of its partitions.
 #
+# Needs:    Go 1.26, Node 22 (or micromamba to install it).
 # Expected: a stream that the application has paused stays paused, as it does with the eager protocol.
 # Seen:     with cooperative-sticky or KIP-848, it is resumed, and its handler receives messages again.
 set -euo pipefail

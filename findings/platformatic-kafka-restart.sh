@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @platformatic/kafka 2.15.0 (npm) cannot send transactions after a restart.
 #
+# Needs:    Go 1.26, Node 22 (or micromamba to install it).
 # Expected: a service that starts again with its transactional ID goes on, as a Go client does. The docs ask for an ID
 #           that is stable across restarts.
 # Seen:     Kafka refuses the service. The client has no producer ID after its start, and sends 0 instead of -1, which

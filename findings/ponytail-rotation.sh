@@ -2,6 +2,7 @@
 # ponytail 0.9.3 (Python, follows a log file) skips the first lines of the new file if the log is rotated while its
 # reader is busy, but only if it stores its offset.
 #
+# Needs:    Python 3 with venv.
 # Expected: it returns every line of both files. It supports rotation, and the offset file only matters after a restart.
 # Seen:     at the end of the old file, it stores that file's offset with the inode of the new one. It then opens the new
 #           file, finds that the stored inode matches, and seeks to the offset if the file is already that long. No error

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # process-redis-events 5.0.6 (Python) retries a slow event that is still running, instead of the one that failed.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: an export is slow, and its heartbeat keeps its lease. An e-mail behind it fails once. The e-mail is retried
 #           when its own lease expires, and the export runs once.
 # Seen:     the worker claims the e-mail, but uses only the number of claimed events. It then reads that many from the

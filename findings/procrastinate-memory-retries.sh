@@ -2,6 +2,7 @@
 # procrastinate 3.10.0 (Python) retries jobs differently with its InMemoryConnector than with PostgreSQL, if they have a
 # lock or a queueing lock.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: a test with the InMemoryConnector shows what happens in production.
 # Seen:     in memory, a job overtakes an earlier one with the same lock that waits for its retry. And the recovery of a
 #           dead worker's job succeeds although its queueing lock is taken. PostgreSQL rejects that, and the job stays

@@ -2,6 +2,7 @@
 # pstest in cloud.google.com/go/pubsub/v2 v2.10.0 (Go, fake of Pub/Sub) dead-letters a message that a subscription has
 # never received, because another subscription has failed to handle it.
 #
+# Needs:    Go 1.26.
 # Expected: as in Pub/Sub, each subscription counts its own delivery attempts.
 # Seen:     all subscriptions of a topic share one counter for each message. After billing has used five attempts,
 #           shipping gets none, and the order is in its dead-letter topic.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # pulsar-client-go v0.21.0 (Go) and Pulsar's Java client can send one key to two partitions, both with default settings.
 #
+# Needs:    Go 1.26.
 # Expected: the Go client's default hash is named JavaStringHash, so a key goes to the same partition from both clients.
 # Seen:     half of the keys go to another partition, unless the number of partitions is a power of two. The Java client
 #           clears the hash's top bit before it takes the remainder. The Go client does not. If both write to a topic,

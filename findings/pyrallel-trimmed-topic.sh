@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # pyrallel-consumer 1.0.0 (Python) commits nothing if a new group starts on a topic whose oldest records are gone.
 #
+# Needs:    python3.12 with venv.
 # Expected: a new group starts at the earliest offset that the broker still has, and commits what it has handled.
 # Seen:     without a committed offset, the tracker of finished records waits for offset 0, which never arrives. All
 #           records are handled, but none is committed, even at a graceful stop. So a restart handles them all again.

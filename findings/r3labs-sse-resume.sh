@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # r3labs/sse v2.10.0 (Go, server-sent events) repeats and loses events when a client connects again.
 #
+# Needs:    Go 1.26.
 # Expected: the client names the last event that it has received, and the server sends all later ones once. Events have
 #           the IDs that the application gives them, so that also works after a restart of the server.
 # Seen:     the server sends the last event again. It also replaces the IDs by its own count, which begins at 0 in each

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # rabbitmq-stream-js-client 1.0.0 (npm) loses messages that were sent in batches, as all compressed messages are.
 #
+# Needs:    Node 20.
 # Expected: a consumer receives each message with its offset, and can later resume there.
 # Seen:     the broker delivers several batches together, and the client reads only the first. It also numbers that
 #           batch's messages from 0, whatever their offsets are. So a consumer that resumes at offset 1000 takes them

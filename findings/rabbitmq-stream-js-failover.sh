@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # rabbitmq-stream-js-client 1.0.0 (npm) does not go on where the last consumer of a super stream's partition stopped.
 #
+# Needs:    Node 20.
 # Expected: when one consumer of a group leaves, the next one goes on after the offset that was stored. The docs of
 #           RabbitMQ's Java client describe it so, and there it is the default.
 # Seen:     the next consumer never asks for the stored offset. It starts where it was declared to: by default at the

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # rabbitmq-stream-js-client 1.0.0 (npm) changes the numbers in a message's application properties.
 #
+# Needs:    Node 20.
 # Expected: a consumer gets the numbers that the publisher sent. The client's types allow any number there, and AMQP's
 #           format for these properties has fractions.
 # Seen:     a price of 19.99 is sent as 19, a change of -0.5 as 0, and 0 as null, without an error. So consumers in any

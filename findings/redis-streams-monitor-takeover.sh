@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The monitor of redis-streams 0.3.0 (Python) loses the messages that it has just recovered from a dead worker.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: the monitor gives a dead worker's batch to a healthy one. The messages stay pending until a worker
 #           acknowledges them, however often the monitor runs.
 # Seen:     the healthy worker now has its own batch and the recovered one. That is more than batch_size, so the next

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # repid 2.1.4 (Python, job queue, here on Redis) stops recovering dead workers' jobs after a short outage of Redis.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: a worker with claim_interval reconnects, and recovers abandoned jobs as before, or its health check fails.
 # Seen:     the loop that claims abandoned jobs catches Python's ConnectionError, but redis-py raises its own class of
 #           that name. So the loop ends during the outage, and nothing restarts it. The worker still handles new jobs, and

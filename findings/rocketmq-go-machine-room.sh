@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # rocketmq-client-go v2.1.2 (Go) gives consumers that should read one data centre's queues those of another.
 #
+# Needs:    Go 1.26.
 # Expected: AllocateByMachineRoom with the room "west" deals out the queues of the brokers in west, as in Java.
 # Seen:     they get the queues of east. The client counts west's queues, but then takes that many from the start of the
 #           list of all queues. So nobody reads west's messages, and no error tells it.

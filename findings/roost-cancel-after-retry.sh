@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # pgroost 0.1.1 (Python, job queue on PostgreSQL) does not fully undo a cancellation when the job is retried.
 #
+# Needs:    Debian 12, Python 3.11 with venv.
 # Expected: a job that the operator has canceled and then retried behaves like any other job.
 # Seen:     the retry leaves the job's cancel_requested flag set, with two effects while the job runs. Workers are notified
 #           only when the flag changes, so another cancellation succeeds but the job runs to completion. And if the

@@ -2,6 +2,7 @@
 # rrule-go v1.8.2 (Go), rrule-rust 3.1.1 (npm, written in Rust) and rrule 2.8.1 (npm) never run a job that is due on
 # each Tuesday and on the last Friday of the month.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: the job runs 64 times in 2026. The three follow iCalendar's recurrence rules, where a list of days means
 #           each of them.
 # Seen:     it never runs, and there is no error. All three go back to the same Python code. It keeps days with a number

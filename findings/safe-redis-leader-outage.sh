@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # ts-safe-redis-leader 0.0.5 (npm, leader election in Redis) can leave two leaders after an outage of a second.
 #
+# Needs:    Node 20.
 # Expected: when Redis is back, the leader renews its lock, or it hears that it is demoted and another one is elected.
 # Seen:     after one failed request, a process never asks Redis again. So the leader goes on without a lock, and the
 #           next process that starts is elected beside it. Standbys no longer take over, even if the leader dies. With

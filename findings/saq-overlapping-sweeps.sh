@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # saq 0.26.4 (Python, job queue on Redis) runs a dead worker's jobs several times if two workers recover them.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: each job that was interrupted is retried once, because that retry succeeds and no other worker fails.
 # Seen:     a worker that sweeps stuck jobs waits five seconds for each of them, one by one, for the dead worker to
 #           confirm the abort. The sweep's lock lasts one sweep interval and is not renewed. So a second worker starts to

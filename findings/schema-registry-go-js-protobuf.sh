@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # @kafkajs/confluent-schema-registry 4.1.0 (npm) loses a field of Protobuf events that franz-go's sr v1.9.0 (Go) wrote.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: Node reads a refund as Go has written it. Both use the format of Confluent's serializers, and Node is told
 #           which message of the schema it reads.
 # Seen:     the number of items is gone, without an error, and Go cannot read Node's refunds. In this format, the

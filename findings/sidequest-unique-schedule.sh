@@ -2,6 +2,7 @@
 # sidequest 1.16.4 (npm, a job queue in your own database) runs a daily job on the first day only, if you schedule it as
 # the deployment guide says.
 #
+# Needs:    Node 20.
 # Expected: with .unique({ period: 'day' }).schedule('0 9 * * *') in every instance, one job runs each day.
 # Seen:     the key that tells duplicates apart is made once, when schedule is called. So the job of every later day
 #           counts as a duplicate of the first one and is refused, until the process restarts or the first job is

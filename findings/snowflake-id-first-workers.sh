@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # snowflake-id 1.1.0 (npm) gives the first two workers the same ids.
 #
+# Needs:    Node 20.
 # Expected: different ids from workers with different machine ids. An id holds the time, 10 bits for the machine and a
 #           sequence number, and pods of a StatefulSet are numbered from 0.
 # Seen:     the library takes machine 0 for a missing option, and uses 1 instead. So the ids of worker 0 and worker 1

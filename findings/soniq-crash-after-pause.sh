@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # soniq 0.1.0 (Python, job queue on PostgreSQL) does not recover a dead worker's job if that worker once missed its
-# heartbeat timeout. Needs Debian 12 and Python 3.11 with venv, and takes about four minutes.
+# heartbeat timeout. Takes about four minutes.
 #
+# Needs:    Debian 12, Python 3.11 with venv.
 # Expected: a worker that was presumed dead either exits or becomes active again, so its later jobs can be recovered.
 # Seen:     it keeps claiming jobs and sending heartbeats, but its status stays "stopped". The sweep requeues jobs only
 #           when it changes a worker from "active" to "stopped". So when this worker really dies, its job stays in

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # soniq 0.1.0 (Python, job queue on PostgreSQL) gives a job to a second worker while the first one is finishing it
-# during a graceful shutdown. Needs Debian 12 and Python 3.11 with venv, and takes about three minutes.
+# during a graceful shutdown. Takes about three minutes.
 #
+# Needs:    Debian 12, Python 3.11 with venv.
 # Expected: after SIGTERM, a worker keeps its running jobs until they finish or its shutdown timeout elapses.
 # Seen:     heartbeats end at the signal, not at the exit. If the drain outlasts the heartbeat timeout, a peer presumes
 #           the worker dead, and both run the job concurrently. The same job is safe for that long before the signal.

@@ -2,6 +2,7 @@
 # soniq 0.1.0 (Python, job queue on PostgreSQL) replays only some dead letters with `dead-letter replay --all`, reports
 # that it has replayed all, and replays the same ones when the command is repeated.
 #
+# Needs:    Debian 12, Python 3.11 with venv.
 # Expected: --all replays every dead letter, or reports that some remain and continues with those the next time.
 # Seen:     --limit, which the help describes as the number of jobs to show, also caps the replay at the newest 50. The
 #           total in the report is capped too. Replayed jobs stay in the table by design, and are selected again even if

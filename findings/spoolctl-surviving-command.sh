@@ -2,6 +2,7 @@
 # spoolctl 0.4.11 (Python, queue of shell commands on SQLite) runs a job concurrently with itself after its worker is
 # killed, and reports it as done while the first attempt is still running.
 #
+# Needs:    Python 3.11 with venv, flock, ps.
 # Expected: attempts never overlap. The README promises mutual exclusion, even if a worker gets SIGKILL during a job.
 # Seen:     the command runs in a session of its own, and survives the worker. Recovery confirms only that the worker is
 #           gone, and starts the command again after about 30 seconds. The first attempt is never stopped, not even by

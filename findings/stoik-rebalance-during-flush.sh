@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # stoik 0.3.0 (Python) drops the messages of partitions that it is assigned during a flush.
 #
+# Needs:    Python 3 with venv.
 # Expected: a worker leaves while another one is writing a batch to its database. The remaining worker takes over the
 #           partitions, and stores their messages with its next batch.
 # Seen:     during a flush, the loop pauses its partitions and keeps polling, but ignores what the poll returns. The

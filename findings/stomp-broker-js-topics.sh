@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # stomp-broker-js 1.3.0 (npm, a message broker) gives messages to subscribers of other topics, and changes their text.
 #
+# Needs:    Node 20.
 # Expected: subscribers of /orders get all messages to /orders, with the text that was sent. Subscribers of
 #           /orders.cancelled get the messages to /orders.cancelled, and no others.
 # Seen:     subscribers of /orders.cancelled get those to /orders too, as the broker compares no more parts of the names

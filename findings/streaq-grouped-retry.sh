@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # streaq 7.2.0 (Python, job queue on Redis) fails a task permanently if it asks for a retry from within a task group.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: a task that raises StreaqRetry runs again after the delay. The package is built on anyio, whose task groups
 #           are the usual way to make concurrent calls.
 # Seen:     a task group wraps even a single error in an ExceptionGroup, and the worker does not look inside. It treats

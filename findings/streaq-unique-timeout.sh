@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # streaq 7.2.0 (Python, job queue on Redis) runs a unique task concurrently with itself after a timeout.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: with unique=True, one instance of a task runs at a time. The package requires a timeout for such a task.
 # Seen:     a task that is a plain function runs in a thread, which the timeout abandons. The worker then releases the
 #           task's lock and starts the retry, while the first call still runs. Both calls complete their work, and the

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # taskiq-redis 1.2.4 (Python, task broker on Redis streams) does not recover a dead worker's task while the queue is quiet.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: a healthy worker claims a task that has not been acknowledged for idle_timeout.
 # Seen:     RedisStreamBroker looks for such tasks only after it has read a new one. So the task waits, despite an idle
 #           worker, until the next task is sent, and then runs after that one. With one task a day, it is a day late.

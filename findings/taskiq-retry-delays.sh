@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # taskiq 0.13.0 with taskiq-redis 1.2.4 (Python, task queue) logs retry delays that it does not wait for.
 #
+# Needs:    Debian 12, Python 3 with venv.
 # Expected: SmartRetryMiddleware with a delay of 5 seconds and exponential backoff waits 5, 10, 20 and 40 seconds, so
 #           five attempts outlast an outage of a minute.
 # Seen:     without the optional schedule source, the delay is only a label on the message, and the Redis broker ignores

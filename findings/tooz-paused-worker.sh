@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # tooz 3.1.0 (Python, shares work in OpenStack's services) gives a worker no more work after a pause.
 #
+# Needs:    Debian 12, Python 3.
 # Expected: a worker that stops for a while, such as on a virtual machine that is moved, loses its customers to the
 #           others. When it goes on, it gets its share back.
 # Seen:     it gets none until it restarts. The others have removed it from the group, and its heartbeats go on, but do

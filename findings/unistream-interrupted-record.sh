@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # unistream 0.1.2 (Python) skips the record that a consumer was handling when it died.
 #
+# Needs:    Python 3 with venv.
 # Expected: the checkpoint tracks each record, with a lock that expires. After a restart, the consumer handles the
 #           interrupted record again, or at least sends it to process_failed_record.
 # Seen:     the restarted consumer resumes the batch, but handles only records that are pending or failed. The

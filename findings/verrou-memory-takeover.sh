@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # @verrou/core 0.5.2 (npm, locks) keeps the former owner of an expired lock in its memory store after a takeover.
-# Needs Debian 12 and Node 20.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: as with its Redis store, once Bob has acquired Alice's expired lock, only Bob can extend or release it.
 # Seen:     in memory, only Alice can. Her late release frees Bob's lock, and Carol acquires it before Bob's TTL elapses.
 set -euo pipefail

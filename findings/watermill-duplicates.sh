@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # watermill v1.5.2 (Go, message handling) takes most new messages for duplicates, and drops them.
 #
+# Needs:    Go 1.26.
 # Expected: with its Deduplicator, each order is handled once. A message that fails is tried again.
 # Seen:     of 10000 different orders, 1144 are handled. By default, the Deduplicator compares checksums (Adler-32), and
 #           those of short messages are often equal: order 1101 passes for order 1020. It also remembers a message

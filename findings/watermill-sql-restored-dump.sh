@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # watermill-sql v4.1.2 (Go, messages in PostgreSQL) skips new messages after its database has moved to a new server.
 #
+# Needs:    Debian 12, Go 1.26.
 # Expected: pg_dump copies the messages, their sequence and the group's offset, so the group resumes where it stopped.
 # Seen:     the group's position also contains a transaction ID, which is compared before the offset. A dump does not
 #           copy the server's transaction counter, so new messages get lower IDs, and count as already handled. There

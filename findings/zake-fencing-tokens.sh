@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # zake 0.2.2 (Python, a fake of kazoo and ZooKeeper) reports a node's version as its czxid, a common fencing token.
-# Needs Debian 12, Java and Python with venv.
 #
+# Needs:    Debian 12, Python 3 with venv, Java.
 # Expected: as with ZooKeeper, a node's czxid never changes, and a new leader's node has a higher one.
 # Seen:     it starts at 0 for every leader, and grows with each update. A former leader that has updated its node has a
 #           higher token than its successor.

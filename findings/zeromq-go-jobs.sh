@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # zmq4 v0.17.0 (Go, without ZeroMQ's C library) gives each job to all workers.
 #
+# Needs:    Go 1.26, Node 20.
 # Expected: a PUSH socket shares its messages out among the workers that are connected, so that one of them handles each
 #           job. That is what distinguishes it from a PUB socket, and zeromq 6.8.0 (npm) does it.
 # Seen:     if the producer is written in Go, every worker gets every job. So with two workers, each customer pays twice.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # zongji 0.5.1 (npm, change data capture for MySQL and MariaDB) loses rows when it restarts during a large insert.
 #
+# Needs:    Debian 12, Node 20.
 # Expected: a consumer saves the file name and position that the package reports, starts there again, and receives each
 #           row once. The README has these values for that purpose.
 # Seen:     the server splits a large statement into many events, and describes the table only before the first. If a

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # zookeeper-watcher 1.0.2 (npm) never reports a node of ZooKeeper again after the node was deleted once.
 #
+# Needs:    Debian 12, Node 20, Java.
 # Expected: watch('/leader') calls back on each change, so also when the next leader creates the node again.
 # Seen:     the last call is the one for the deletion. The package watches with getData, which sets no watch on a node
 #           that does not exist. So when a leader has stopped, all other processes believe until their restart that
