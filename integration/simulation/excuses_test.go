@@ -29,7 +29,7 @@ var (
 	limitRetries     = limit{"250 retries", "docs/go.md", "for the 250 oldest failing events"}
 	limitSkips       = limit{"consecutive skips", "docs/go.md", "(10) in a row, nothing is skipped"}
 	limitWholeBatch  = limit{"whole batch", "docs/go.md", "stays whole for three transient errors, and after `RetryAfter`"}
-	limitSlowCalls   = limit{"slow calls", "docs/go.md", "All keys stop only if slow calls occupy them all"}
+	limitSlowCalls   = limit{"slow calls", "docs/go.md", "All keys stop only if all `Concurrency` calls are slow"}
 	limitFullBuffer  = limit{"full buffer", "docs/go.md", "The waiting events fill the partition's share"}
 	limitTurns       = limit{"turns of retries", "docs/go.md", "keys share one retry per `RetryDelay`"}
 	limitPartCrash   = limit{"attempts of a crash", "docs/go.md", "a crash costs each running part an attempt"}
