@@ -107,7 +107,7 @@ func commandsOf(parent *cobra.Command) (all []*cobra.Command) {
 	for _, child := range parent.Commands() {
 		if child.HasSubCommands() {
 			all = append(all, commandsOf(child)...)
-		} else if !slices.Contains([]string{"demo", "dev", devEtcdName, "man"}, child.Name()) {
+		} else if child.Runnable() && !slices.Contains([]string{"demo", "dev", devEtcdName, "man"}, child.Name()) {
 			all = append(all, child)
 		}
 	}

@@ -32,24 +32,7 @@ groups, and "tenure top", which shows a group live.
 stops a few seconds after the last one exits. All commands with the same --dev-dir share it, and
 only you can connect to it. To start over, delete that directory.
 
-Every global flag except --dev can be set through an environment variable: TENURE_ENDPOINTS sets
---endpoints. Tenure also reads etcdctl's variables for the same flags (ETCDCTL_ENDPOINTS,
-ETCDCTL_CACERT, ETCDCTL_USER, ...). consume and run also read TENURE_OWNER_ID, TENURE_TTL,
-TENURE_DRAIN_TIMEOUT and TENURE_METRICS_ADDR, and serve reads the last three. Flags override
-variables. --log-level info shows which variables were used.
-
-Logs go to standard error. Exit status:
-    0  success, including when a signal stops consume, run, serve, monitor or peek --follow
-    1  failure
-    2  invalid flag, argument or environment variable
-    3  etcd cannot be used: unreachable, wrong credentials or TLS settings, too old, or out of space
-    4  Event Hubs cannot be used: unreachable, unknown event hub, or wrong credentials
-    5  parts of a job failed permanently; all others are done
-  126  run or serve cannot execute its program; 127: it cannot find it
-  130  a signal interrupted a job or another command, or a second SIGINT forced an immediate exit
-       (143: a second SIGTERM)
-  141  the reader of standard output exited, as in "tenure peek ... | head"
-If the program of "tenure serve -- PROGRAM" fails, the command exits with the program's status.`
+Logs go to standard error.`
 
 const examples = `  # See what Tenure does
   tenure demo
@@ -105,7 +88,7 @@ func (a *app) rootCommand() *cobra.Command {
 	}
 
 	root.SetVersionTemplate(versionText())
-	root.SetUsageTemplate(usageTemplate(root.UsageTemplate()))
+	configureHelp(root)
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	root.SetFlagErrorFunc(func(command *cobra.Command, err error) error {
@@ -131,18 +114,9 @@ func (a *app) rootCommand() *cobra.Command {
 		a.eventCommand())
 
 	root.AddCommand(a.versionCommand(), a.devEtcdCommand(), a.manCommand())
+	root.AddCommand(helpTopics()...)
 	rejectUndeclared(root.Commands())
 	return root
-}
-
-// usageTemplate adapts cobra's template. It wraps the flags, and leaves the global ones to the help of the root
-// command, because they would outnumber a subcommand's own.
-func usageTemplate(standard string) string {
-	return strings.NewReplacer(
-		"Global Flags:\n{{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}",
-		`For --endpoints, --dev and the other global flags, see "tenure --help".`,
-		".FlagUsages", ".FlagUsagesWrapped 100",
-	).Replace(standard)
 }
 
 // startup is what a command declares about its logging and its environment. The zero value suits a command that prints

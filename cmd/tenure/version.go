@@ -50,6 +50,14 @@ func (a *app) manCommand() *cobra.Command {
 
 			root := command.Root()
 
+			// Cobra writes no pages for help topics, so they go into tenure(1).
+			sections := []string{root.Long}
+			for _, topic := range helpTopics() {
+				sections = append(sections, topic.Long)
+			}
+
+			root.Long = strings.Join(sections, "\n\n")
+
 			// The tag contains a date, and builds must be reproducible.
 			root.DisableAutoGenTag = true
 			keepLayout(root)

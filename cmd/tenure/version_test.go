@@ -17,4 +17,10 @@ func TestMan_WritesPagesOfSubcommands(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join(folder, "tenure-checkpoint-reset.1"))
 	require.NoError(t, err)
 	require.Contains(t, string(page), "--dry-run")
+
+	// The help topics are part of the main page.
+	page, err = os.ReadFile(filepath.Join(folder, "tenure.1"))
+	require.NoError(t, err)
+	require.Contains(t, string(page), "Exit status:")
+	require.Contains(t, string(page), "TENURE_OWNER_ID")
 }
