@@ -1,16 +1,21 @@
-// Package etcdstore claims the partitions of a consumer group in etcd, and stores their checkpoints. A partition has at
-// most one owner, a dead owner loses its partitions, and etcd rejects the checkpoints of former owners.
+// Package etcdstore is a checkpoint store on etcd. [CheckpointStore] has the four calls of the Event Hubs SDKs' stores:
 //
-// It has two interfaces to the same records:
+//   - [CheckpointStore.ListOwnership] returns the owners of a group's partitions.
+//   - [CheckpointStore.ClaimOwnership] claims partitions or renews their claims, and returns those that it has won.
+//   - [CheckpointStore.ListCheckpoints] returns the positions after which reading resumes.
+//   - [CheckpointStore.UpdateCheckpoint] writes a partition's position.
 //
-//   - [CheckpointStore] has the four calls of the Event Hubs SDKs' checkpoint stores. Start with [NewCheckpointStore].
-//     Package etcdstore/sdkadapter converts it to the Go SDK's types.
-//   - [Store] returns a [Claim] for each partition, which reports when it ends. The rest of this page describes it.
+// A partition has at most one owner, a dead owner loses its partitions, and etcd rejects the checkpoints of former
+// owners. Create one store for each consumer with [NewCheckpointStore]. Package etcdstore/sdkadapter converts it to the
+// Go SDK's types.
+//
+// [Store] is a second interface to the same records. It returns a [Claim] for each partition, which reports when it
+// ends. The rest of this page describes it.
 //
 // With both, your program decides which process owns which partition. Package balancer does that for you, and runs a
 // handler for each. To share a list of work that ends, use package consumer/job.
 //
-// # Usage
+// # Using a Store
 //
 // Each process has one store. The store claims partitions, which are named by arbitrary strings, and returns a [Claim]
 // for each one that it wins:
