@@ -112,7 +112,7 @@ func parseProduct(t *testing.T) map[string]*ast.File {
 			return nil
 		}
 
-		files[name], err = parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		files[name], err = parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments|parser.SkipObjectResolution)
 		return err
 	}))
 

@@ -17,7 +17,9 @@ import (
 // for [Batch]. The context passed to open is valid for the lifetime of the ledger. If open fails, the partition
 // restarts with exponential backoff.
 //
-// It is for package exactlyonce, and not part of the stable API.
+// Programs use package exactlyonce.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func WithLedger[T any](
 	size int, wait time.Duration, open func(ctx context.Context, p *Partition) (driver.EventLedger[Event[T]], error),
 ) Handler[T] {

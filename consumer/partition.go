@@ -47,6 +47,8 @@ func (p *Partition) HasOutsideOwners() bool {
 
 // CountDuplicates adds to the metric tenure_events_duplicate_total. A ledger calls it with the number of events that
 // it has omitted because they are already applied. A number below 1 is ignored.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (p *Partition) CountDuplicates(events int) {
 	if p.consumer != nil && events > 0 {
 		p.consumer.meters.duplicates.Add(float64(events))

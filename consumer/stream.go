@@ -35,6 +35,8 @@ type Event[T any] struct {
 	Partition *Partition
 
 	// Gap is the number of sequence numbers missing from the stream directly before this event. The consumer sets it.
+	//
+	// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 	Gap int64
 
 	// Attempt is the number of this attempt, starting at 1. The consumer sets it. Only the failures that count toward

@@ -31,6 +31,8 @@ const auditsPerTTL = 3
 //
 // Errors: [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]; [tenure.ErrLeaseGone], after
 // which the store tries to reclaim its partitions on a new lease.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (s *Store) Audit(ctx context.Context) error {
 	ctx, leave, err := s.session.Enter(ctx)
 	if err != nil {

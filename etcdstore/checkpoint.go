@@ -132,6 +132,8 @@ func (c *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clien
 //
 // The next owner believes Ahead, Ledger, Retries and Finished, and may skip events because of them. So build each
 // checkpoint from your own state, and do not copy fields that you do not maintain from [Claim.StartCheckpoint].
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (c *Claim) WriteCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
 	return c.write(ctx, at, false, ops)
 }

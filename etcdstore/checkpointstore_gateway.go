@@ -12,8 +12,9 @@ import (
 
 // ForGateway returns the checkpoint store of one client of "tenure serve", which claims partitions on the keeper's
 // lease. It shares this store's batches and metrics. Closing the keeper closes it, and must precede [Store.Close].
+// Programs use [NewCheckpointStore].
 //
-// It is not part of the stable API. Programs use [NewCheckpointStore].
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 //
 //nolint:ireturn // The interface is internal, which keeps its methods out of the public API.
 func (s *Store) ForGateway(keeper *lease.Keeper, options sdkstore.Options) (sdkstore.Store, error) {

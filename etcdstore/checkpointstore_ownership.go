@@ -324,13 +324,13 @@ func (cs *CheckpointStore) claim(ctx context.Context, b processorBatch, wanted [
 	}
 
 	return cs.store.Claim(ctx, b.group, b.owner, ids, &ClaimOptions{
-		Steal:     known,
-		Keep:      b.kind == batchConfirm,
-		Restart:   b.kind != batchConfirm,
-		isExact:   b.kind == batchExact,
-		Processor: true,
-		Host:      cs.host,
-		Explain:   func(string) (reason, previousOwner string) { return cs.options.Reason, "" },
+		Steal:       known,
+		Keep:        b.kind == batchConfirm,
+		Restart:     b.kind != batchConfirm,
+		isExact:     b.kind == batchExact,
+		isProcessor: true,
+		host:        cs.host,
+		Explain:     func(string) (reason, previousOwner string) { return cs.options.Reason, "" },
 	})
 }
 

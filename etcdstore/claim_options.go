@@ -24,27 +24,31 @@ type ClaimOptions struct {
 
 	// Explain returns the reason a partition moves and its previous owner, or "" for either if it is unknown. Both are
 	// stored in the record and are informational. Defaults to what the store can infer.
+	//
+	// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 	Explain func(partition string) (reason, previousOwner string)
-
-	// Processor sets [tenure.Ownership].Processor in the records, which allows members of package balancer to steal
-	// their share of the partitions from this owner. If a claim with Restart times out and succeeds later, the store then
-	// keeps the partition until the owner claims or releases it. Defaults to false, so members leave its partitions alone.
-	Processor bool
 
 	// Address is stored in the records, so that a balancer.Directory can find the owner. It has the same form as
 	// balancer.Options.Address. Defaults to none.
 	Address string
 
-	// Host is the owner's machine or pod. The tenure command and the monitor show it if the owner ID is a UUID.
-	// Defaults to none.
-	Host string
-
 	// OnPaused, if set, makes each claim also compare that its partition is not paused, as by "tenure partition pause".
 	// Claim omits a paused partition, and calls OnPaused for it before it returns. That holds with Keep and Restart too:
 	// the owner must then release the partition itself. Defaults to nil, which ignores pauses.
 	//
-	// It is not part of the stable API. The tenure command expects only members of package balancer to obey a pause.
+	// The tenure command expects only members of package balancer to obey a pause.
+	//
+	// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 	OnPaused func(partition string)
+
+	// isProcessor sets [tenure.Ownership].Processor in the records, which allows members of package balancer to steal
+	// their share of the partitions from this owner. If a claim with Restart times out and succeeds later, the store then
+	// keeps the partition until the owner claims or releases it. The old claim ends with an error that matches none of
+	// those that [Claim.Err] lists.
+	isProcessor bool
+
+	// host is the owner's machine or pod. The tenure command and the monitor show it if the owner ID is a UUID.
+	host string
 
 	// isExact replaces only the records in Steal, whatever the store knows about its own.
 	isExact bool
@@ -57,7 +61,7 @@ func (s *Store) wanted(
 	problems := validate.Group(group)
 	problems.At("owner").Text("", owner)
 	problems.At("ClaimOptions").Address(options.Address)
-	problems.At("ClaimOptions").Text("Host", options.Host)
+	problems.At("ClaimOptions").Text("Host", options.host)
 
 	now := time.Now().UTC()
 	seen := make(map[string]bool, len(partitions))
@@ -70,9 +74,9 @@ func (s *Store) wanted(
 			OwnerID:          owner,
 			LastModifiedTime: now,
 			Since:            now,
-			Processor:        options.Processor,
+			Processor:        options.isProcessor,
 			Address:          options.Address,
-			Host:             options.Host,
+			Host:             options.host,
 		}
 
 		if options.Explain != nil {

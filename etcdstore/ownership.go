@@ -15,8 +15,6 @@ import (
 // again; claim the partition again instead. Its methods are safe for concurrent use.
 //
 // A program resumes at [Claim.Start], records its progress with [Claim.Checkpoint], and ends with [Claim.Release].
-// These methods deal in positions. Only a program that maintains the other fields of a [tenure.Checkpoint] needs their
-// counterparts [Claim.StartCheckpoint], [Claim.WriteCheckpoint] and [Claim.ReleaseWithCheckpoint].
 type Claim struct {
 	store *Store
 
@@ -80,6 +78,8 @@ func (c *Claim) Start() (tenure.Position, error) {
 
 // StartCheckpoint is like [Claim.Start], but returns the whole checkpoint. found is false if there is none, or if it is
 // corrupt.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (c *Claim) StartCheckpoint() (start tenure.Checkpoint, found bool, err error) {
 	if c.start == nil {
 		return tenure.Checkpoint{}, false, c.startErr
@@ -95,8 +95,7 @@ func (c *Claim) Fence() clientv3.Cmp { return txn.Unchanged(c.key, c.revision) }
 
 // Err returns nil while the claim can be trusted. Afterwards it returns the reason: the error of [lease.Term.Err] for a
 // lost lease, and otherwise [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]. Unlike [Claim.Context], it
-// reads the clock, so call it before each event. With [ClaimOptions].Processor, a restart that has timed out and
-// succeeded later ends the claim with an error that matches none of these.
+// reads the clock, so call it before each event.
 func (c *Claim) Err() error {
 	if err := c.term.Err(); err != nil {
 		c.end(err)
@@ -145,6 +144,8 @@ func (c *Claim) Release(ctx context.Context, last tenure.Position, ops ...client
 
 // ReleaseWithCheckpoint is like [Claim.Release], but writes a whole checkpoint, as [Claim.WriteCheckpoint] does. If
 // last is invalid, the error is [tenure.ErrInvalidArgument], and the partition is released without it.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (c *Claim) ReleaseWithCheckpoint(ctx context.Context, last tenure.Checkpoint, ops ...clientv3.Op) error {
 	ctx, cancel := c.store.releaseContext(ctx)
 	defer cancel()

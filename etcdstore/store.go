@@ -262,7 +262,9 @@ func (d dependent) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 func (d dependent) Close(ctx context.Context) { d.store.stop(ctx) }
 
 // Session returns the store's lease, client and lifetime, on which other packages of this module keep their records.
-// It is not part of the stable API. Programs must not use it, because it lets them break the store's guarantees.
+// Programs must not use it, because it lets them break the store's guarantees.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (s *Store) Session() *session.Session { return s.session }
 
 // Metrics returns the Prometheus metrics of the store and its lease; docs/reference.md describes them. All stores use

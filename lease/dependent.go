@@ -8,6 +8,8 @@ import (
 
 // Dependent is a component that attaches keys to a keeper's lease, such as a store. A keeper has at most one, because
 // the lease identifies the owner.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 type Dependent interface {
 	// Reads returns the read operations that the keeper executes after each renewal, so that one request both confirms
 	// the renewal and polls the dependent's keys. There must be at least one read. The keys need not exist, but the

@@ -23,6 +23,8 @@ const (
 
 // Attach makes d the keeper's dependent. It returns [ErrInUse] if the keeper already has one, and [ErrKeeperClosed]
 // once Close has been called.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (k *Keeper) Attach(d Dependent) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -179,6 +179,8 @@ func (k *Keeper) TTL() time.Duration { return k.ttl }
 
 // SetLivenessCheck makes the keeper renew its lease, and grant new ones, only while alive returns true. A process that
 // hangs then loses its lease as if it had crashed. The keeper calls alive before each renewal. alive must not block.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (k *Keeper) SetLivenessCheck(alive func() bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -203,6 +205,8 @@ func (k *Keeper) Err() error {
 // Starvation returns an error if this process has recently waited for a CPU for so long that renewals may be late: its
 // run queue is long, or it was throttled or paused. The error states what was measured and what to do. It implies
 // nothing about etcd, which may have failed as well.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (k *Keeper) Starvation() error { return k.cpu.Err() }
 
 // trusted returns the trusted term, or the reason there is none. The channel is closed when that may have changed.

@@ -160,6 +160,8 @@ func (t *Term) end(err error) {
 
 // ReportGone ends the term. Call it when etcd responds to a request that the lease does not exist. Otherwise the keeper
 // would only notice at its next renewal.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (t *Term) ReportGone() { t.end(tenure.ErrLeaseGone) }
 
 // abandon ends a term that never became active.

@@ -30,7 +30,9 @@ import (
 // their ledger, for example after a restore from a backup, are processed again. A failed check is retried like a step,
 // and Run returns the last error.
 //
-// It is for package exactlyonce, and not part of the stable API.
+// Programs use package exactlyonce.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func WithLedger(open func(ctx context.Context, part Part) (driver.PartLedger, error)) Handler {
 	return Handler{openLedger: open}
 }

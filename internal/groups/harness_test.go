@@ -55,7 +55,7 @@ func claimAll(t *testing.T, s *stores, claims []tenure.Ownership) []*etcdstore.C
 		ids[i], records[i] = o.PartitionID, tenure.Ownership{Group: o.Group, PartitionID: o.PartitionID, ETag: o.ETag}
 	}
 	won, err := s.Claim(harness.Context(t), claims[0].Group, claims[0].OwnerID, ids,
-		&etcdstore.ClaimOptions{Steal: records, Restart: true, Processor: claims[0].Processor})
+		&etcdstore.ClaimOptions{Steal: records, Restart: true})
 	require.NoError(t, err)
 	require.Len(t, won, len(claims))
 	return won
