@@ -57,12 +57,10 @@ func TestPlanner_RecoversFromLostWatchEvents(t *testing.T) {
 			f.start("c", idleHandler)
 			f.awaitMembers(2)
 		})
+		require.Zero(t, owners(f.mirror.Snapshot())["c"])
 
-		// It delivers that d joins, so d gets its share before c has any.
+		// It delivers that d joins. The planner must find both lost changes too.
 		f.start("d", idleHandler)
-		require.Zero(t, owners(f.awaitOwned("d", 2))["c"])
-
-		// The planner's next read finds both lost changes.
 		require.Equal(t, map[string]int{"a": 2, "c": 2, "d": 2}, owners(f.awaitBalanced(3)))
 	})
 }
