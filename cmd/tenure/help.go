@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-const environmentHelp = `Every global flag except --dev can be set through an environment variable: TENURE_ENDPOINTS sets
---endpoints. Tenure also reads etcdctl's variables for the same flags (ETCDCTL_ENDPOINTS,
+const environmentHelp = `Every global flag except --dev can be set through an environment variable: TENURE_ENDPOINTS
+sets --endpoints. Tenure also reads etcdctl's variables for the same flags (ETCDCTL_ENDPOINTS,
 ETCDCTL_CACERT, ETCDCTL_USER, ...). consume and run also read TENURE_OWNER_ID, TENURE_TTL,
 TENURE_DRAIN_TIMEOUT and TENURE_METRICS_ADDR, and serve reads the last three. Flags override
 variables. --log-level info shows which variables were used.`
