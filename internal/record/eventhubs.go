@@ -10,8 +10,15 @@ import (
 // This file has the conventions that the checkpoint stores of all Event Hubs clients share: how names are case-folded,
 // and which values are placeholders.
 
-// IsHub reports whether a group belongs to an event hub, which those in the namespace of [tenure.NewGroup] do not.
-func IsHub(g tenure.Group) bool { return g != tenure.NewGroup(g.Stream, g.Name) }
+// IsHub reports whether a group may belong to an event hub. An emulator can have any host name, so this excludes only
+// the namespace of [tenure.NewGroup], and those like "kafka:eu", which cannot be the address of a host.
+func IsHub(g tenure.Group) bool {
+	_, afterColon, _ := strings.Cut(g.Namespace, ":")
+	isIPv6OrURL := strings.ContainsAny(afterColon, ":/")
+	mayBeAddress := afterColon == "" || isNumber(afterColon) || isIPv6OrURL
+
+	return mayBeAddress && g != tenure.NewGroup(g.Stream, g.Name)
+}
 
 // FoldGroup returns the group with normalized names:
 //
@@ -20,7 +27,7 @@ func IsHub(g tenure.Group) bool { return g != tenure.NewGroup(g.Stream, g.Name) 
 //     and locales disagree about them.
 //   - The namespace has no port. An emulator's is localhost:5672 for some clients, and localhost for others.
 //
-// A group in the namespace "local" is not an event hub's, and is returned as it is.
+// A group that is not an event hub's is returned as it is, see [IsHub].
 func FoldGroup(g tenure.Group) tenure.Group {
 	if !IsHub(g) {
 		return g
@@ -77,7 +84,7 @@ func CleanPosition(at tenure.Position) tenure.Position {
 }
 
 // CleanCheckpoint applies [CleanPosition], and removes an empty offset, which .NET writes as a placeholder. Checkpoints
-// in the namespace of [tenure.NewGroup] do not belong to an event hub, and are returned unchanged.
+// that do not belong to an event hub are returned unchanged.
 func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
 	if IsHub(c.Group) {
 		c.Position = CleanPosition(c.Position)

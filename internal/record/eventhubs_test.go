@@ -41,9 +41,18 @@ func TestFoldGroup_StripsNamespacePort(t *testing.T) {
 	t.Parallel()
 	for name, folded := range map[string]string{
 		"localhost:5672": "localhost", "Hub.Example:1": "hub.example", "localhost": "localhost",
-		"localhost:": "localhost:", "a:b": "a:b", "[::1]:5672": "[::1]:5672",
+		"localhost:": "localhost:", "[::1]:5672": "[::1]:5672",
 	} {
 		got := record.FoldGroup(tenure.Group{Namespace: name, Stream: "A:1", Name: "B:2"})
 		require.Equal(t, tenure.Group{Namespace: folded, Stream: "a:1", Name: "b:2"}, got, name)
+	}
+}
+
+func TestFoldGroup_KeepsNamesOfOtherStreams(t *testing.T) {
+	t.Parallel()
+	for _, namespace := range []string{"local", "kafka:EU", "kafka:eu-1.example"} {
+		group := tenure.Group{Namespace: namespace, Stream: "OrderEvents", Name: "Billing"}
+		require.False(t, record.IsHub(group), namespace)
+		require.Equal(t, group, record.FoldGroup(group))
 	}
 }
