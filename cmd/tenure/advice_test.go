@@ -129,6 +129,22 @@ func changeCases() map[string]func(*situation) {
 			s.follow(reset, "tenure partition pause")
 			require.Contains(s.t, s.output(reset), "To undo")
 		},
+		"backlog of a stream that the command cannot read": func(s *situation) {
+			// The consumer never gets past its first event.
+			s.consume(func(_ context.Context, e consumer.Event[string]) error {
+				if e.Position.SequenceNumber() == 0 {
+					return errors.New("too old")
+				}
+
+				return nil
+			})
+			s.awaitRecord("ownership/0", "owner_id")
+
+			// The operator gives up the events 0 and 1, and the consumer handles the next one.
+			s.follow("checkpoint reset orders/billing --all --to latest --force", "tenure checkpoint reset",
+				"PARTITION", "0", "LAST", "1")
+			s.awaitRecord("checkpoint/0", `"sequence_number":2`)
+		},
 		"truncation of an owned partition": func(s *situation) {
 			const truncate = "checkpoint truncate orders/billing 0 --after -1"
 			s.consume(func(context.Context, consumer.Event[string]) error { return nil })

@@ -176,8 +176,7 @@ func (f *resetFlags) checkSource(group tenure.Group, to consume.Target) error {
 	case f.source.Given():
 		return nil
 	case to.Position.IsZero():
-		return problem.Misuse("--to "+f.to+" needs --source, to read positions from the stream",
-			"The command can read only event hubs and files. For other streams, use --to sequence:N or earliest.")
+		return problem.MisuseWith("--to "+f.to+" needs --source, to read positions from the stream", f.skipByNumber(group))
 	case record.IsHub(group) && to.Position.Offset() == "" && !f.noOffset:
 		return problem.Misuse("--to "+f.to+" needs --source eventhubs, to read the offsets of the events",
 			"Event Hubs clients in Python and JavaScript start at offsets, and ignore sequence numbers. If the group has "+
@@ -185,6 +184,27 @@ func (f *resetFlags) checkSource(group tenure.Group, to consume.Target) error {
 	}
 
 	return nil
+}
+
+// skipByNumber advises how to give up the backlog of a stream that the command cannot read.
+func (f *resetFlags) skipByNumber(group tenure.Group) advice.Advice {
+	arguments := []string{"--to", "sequence:LAST"}
+	if f.force {
+		arguments = append(arguments, "--force")
+	}
+
+	if f.noOffset {
+		arguments = append(arguments, "--no-offset")
+	}
+
+	if f.dryRun {
+		arguments = append(arguments, "--dry-run")
+	}
+
+	return advice.Run("The command can read only event hubs (--source eventhubs) and files (--source files:DIR). For "+
+		"another stream, ask its source for the sequence number of the last event to skip, such as Kafka's end offset "+
+		"minus 1. Give it in place of LAST, for each partition:",
+		"tenure checkpoint reset", group.String(), "PARTITION").With(arguments...)
 }
 
 // locate completes a reset's position from the stream. If it is zero, locate finds the last event before a time, or the
