@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // argument is a positional argument of a command.
@@ -174,9 +175,10 @@ func (a *app) complete(
 	return slices.DeleteFunc(offered, isOmitted), directiveNone | cobra.ShellCompDirectiveKeepOrder
 }
 
+// sameGroup reports whether text names a group, as it is spelled or case-folded.
 func sameGroup(text string, group tenure.Group) bool {
-	parsed, err := parseGroup(text)
-	return err == nil && parsed == group
+	exact, err := tenure.ParseGroup(text)
+	return err == nil && (exact == group || record.FoldGroup(exact) == group)
 }
 
 // streamPartitions returns the group's partitions, except those that were removed from the stream.

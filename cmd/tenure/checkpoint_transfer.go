@@ -373,15 +373,11 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 		return err
 	}
 
-	called := args[0]
-	if from := wanted[0].Checkpoint.Group; from != group && !f.anyGroup {
-		called = from.String()
-		if !isShortFor(args[0], from) {
-			return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %s, not of %v", file, called, group),
-				"Nothing was changed. To import them anyway, add --any-group.")
+	from := wanted[0].Checkpoint.Group
+	if !f.anyGroup {
+		if err := a.checkFileGroup(args[0], file, wanted[0].Checkpoint); err != nil {
+			return err
 		}
-
-		a.notef("using group %s of %s for %s", called, file, args[0])
 	}
 
 	targets := lists.Map(wanted, func(r groups.PartitionRecords) target { return target{PartitionRecords: r} })
@@ -404,21 +400,50 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 		return s.importAll(f, targets, isContainer(args[1]))
 	}
 
-	return a.withAnyGroup(ctx, called, func(s *groupScope) error {
-		// The file may have completed the name, and an export has whatever was in etcd.
-		s.called = args[0]
-		s.trustedNamespace = group.Namespace
+	if !f.anyGroup {
+		return a.withReader(ctx, func(store *groups.Store) error {
+			// The file may have completed the name, and an export has whatever was in etcd.
+			s := &groupScope{app: a, ctx: ctx, store: store, group: from, called: args[0], trustedNamespace: group.Namespace}
+			return s.follow(work)
+		})
+	}
 
-		if !f.anyGroup {
-			return work(s)
-		}
-
+	return a.withAnyGroup(ctx, args[0], func(s *groupScope) error {
 		return s.find(work, func([]*groups.Snapshot) error {
 			s.log.Warn("the group is new; only consumers with exactly this name will use its checkpoints, and those of an "+
 				"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
 			return work(s)
 		})
 	})
+}
+
+// checkFileGroup returns an error unless a checkpoint from a file belongs to the group named on the command line.
+func (a *app) checkFileGroup(called, file string, c tenure.Checkpoint) error {
+	group, err := readGroup(called)
+	if err != nil {
+		return err
+	}
+
+	// If we stored a handwritten $Default as it is spelled, no client of the event hub would find the checkpoint.
+	folded := record.FoldGroup(c.Group)
+	mayBeMisspelled := c.Group != folded && c.LastModifiedTime.IsZero()
+	isMisspelled := mayBeMisspelled && strings.Contains(folded.Namespace, ".servicebus.")
+
+	isShort := !sameGroup(called, c.Group)
+	if isMisspelled || (isShort && !isShortFor(called, c.Group)) {
+		return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %v, not of %v", file, c.Group, group),
+			"Nothing was changed. To import them anyway, add --any-group.")
+	}
+
+	if isShort {
+		a.notef("using group %v of %s for %s", c.Group, file, called)
+	}
+
+	if mayBeMisspelled {
+		a.notef("using group %v as it is spelled; the clients of an event hub would read %v instead", c.Group, folded)
+	}
+
+	return nil
 }
 
 // noteNotImported names the partitions that have a checkpoint, but are not in the file.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -112,15 +113,35 @@ func (s *groupScope) find(work func(*groupScope) error, otherwise func(all []*gr
 		"Use the full name: "+inspect.Some(groupNames(fitting), 8))
 }
 
-// withAnyGroup calls work for a group, which need not exist.
+// withAnyGroup calls work for a group, which need not exist. It prefers an existing group with the exact spelling to
+// the case-folded one, because the libraries fold only the names of event hubs.
 func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupScope) error) error {
-	group, err := readGroup(text)
+	folded, err := readGroup(text)
 	if err != nil {
 		return err
 	}
 
+	// readGroup has validated the name.
+	exact, _ := tenure.ParseGroup(text)
+
 	return a.withReader(ctx, func(store *groups.Store) error {
-		scope := &groupScope{app: a, ctx: ctx, store: store, group: group, called: text, trustedNamespace: group.Namespace}
+		group := folded
+		if exact != folded {
+			bounded, cancel := context.WithTimeout(ctx, readLimit)
+			defer cancel()
+
+			// A user whose role covers only an event hub's group may not read its other spellings.
+			found, err := store.Read(bounded, exact)
+			switch {
+			case errors.Is(err, tenure.ErrPermissionDenied):
+			case err != nil:
+				return fmt.Errorf("read the group: %w", err)
+			case !found.IsEmpty():
+				group = exact
+			}
+		}
+
+		scope := &groupScope{app: a, ctx: ctx, store: store, group: group, called: text, trustedNamespace: folded.Namespace}
 		return scope.follow(work)
 	})
 }
@@ -168,8 +189,7 @@ func isShortFor(text string, group tenure.Group) bool {
 		return false
 	}
 
-	short, err := parseGroup(group.Namespace + "/" + text)
-	return err == nil && short == group
+	return sameGroup(url.PathEscape(group.Namespace)+"/"+text, group)
 }
 
 func groupNames(all []*groups.Snapshot) []string {
@@ -225,8 +245,7 @@ func shellExpansionHint(text string) string {
 	return ""
 }
 
-// parseGroup parses a group name. Names outside the namespace "local" are case-folded, because they belong to Event
-// Hubs, which is case-insensitive.
+// parseGroup parses a group name. Names that may belong to Event Hubs are case-folded, because it ignores case.
 func parseGroup(text string) (tenure.Group, error) {
 	group, err := tenure.ParseGroup(text)
 

@@ -1,10 +1,14 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // For a mistyped name, commands list the names that exist, write nothing, and exit with a distinct status.
@@ -69,6 +73,44 @@ func TestGroupNames_UniqueNameMayOmitNamespace(t *testing.T) {
 	r.require(t, exitOK)
 	require.Contains(t, r.stdout, "group local/orders/billing ")
 	require.Empty(t, r.stderr)
+}
+
+func TestGroupNames_ExactSpellingComesFirst(t *testing.T) {
+	t.Parallel()
+	s := newSituation(t)
+
+	// A library has created a group with capitals and a port. Its short name finds it.
+	const exact, folded = "broker:9092/OrderEvents/billing", "broker/orderevents/billing"
+	s.records.put("/tenure/v1/"+exact+"/checkpoint/0", `{"sequence_number":812}`)
+	require.Contains(t, s.output("checkpoint export OrderEvents/billing"), `"sequence_number":812`)
+
+	// Another group has the case-folded name. The command and the monitor tell them apart.
+	s.records.put("/tenure/v1/"+folded+"/checkpoint/0", `{"sequence_number":7}`)
+	require.Contains(t, s.output("checkpoint export "+exact), `"sequence_number":812`)
+	require.Contains(t, s.output("checkpoint export "+folded), `"sequence_number":7`)
+
+	address := etcdtest.FreeAddress(t)
+	onTerminal(t, "monitor", "--endpoints", s.fleet.endpoints, "--metrics-addr", address)
+	awaitBody(t, "http://"+address+"/state?group="+exact, `"sequence_number":812`)
+	awaitBody(t, "http://"+address+"/state?group=BROKER/orderevents/billing", `"sequence_number":7`)
+}
+
+func TestGroupNames_ImportKeepsSpelling(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	importLine := func(group string) result {
+		file := filepath.Join(t.TempDir(), "line")
+		require.NoError(t, os.WriteFile(file, []byte(`{"group":"`+group+`","partition":"0","sequence_number":7}`), 0o600))
+		return s.command("checkpoint", "import", group, file)
+	}
+
+	// An import creates a group with capitals.
+	const group = "kafka-eu/OrderEvents/billing"
+	importLine(group).require(t, exitOK, "as it is spelled")
+	require.Contains(t, s.command("checkpoint", "export", group).stdout, group)
+
+	// In Azure, no client would read such a group.
+	importLine("ns.servicebus.windows.net/orders/$Default").require(t, exitUsage, "Nothing was changed")
 }
 
 func TestGroupNames(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 )
 
 const groupHelp = `Show and delete the groups that share an etcd. GROUP is namespace/hub/group, or topic/group in the
-namespace "local". You can omit an event hub's namespace if the rest of the name is unique.`
+namespace "local". You can omit any other namespace too if the rest of the name is unique.`
 
 func (a *app) groupCommand() *cobra.Command {
 	return commands("group", "Show and delete the groups that share an etcd", groupHelp,

@@ -125,7 +125,7 @@ func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.
 		hubs.Start()
 	}
 
-	page := monitor.Page{Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: parseGroup}
+	page := monitor.Page{Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: groups.ParseName}
 
 	// Metrics and the page would be wrong until all groups have been read, so they start only then.
 	quota := &monitor.Quota{Store: store, Groups: groups, Log: a.log}

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Groups holds the latest state and recent history of each group in an etcd. Unless PublicErrors is set, it contains
@@ -145,6 +146,16 @@ func (g *Groups) Of(group tenure.Group) *inspect.View {
 	}
 
 	return nil
+}
+
+// ParseName parses the name of a group. Unless a group has exactly that spelling, an event hub's name is case-folded.
+func (g *Groups) ParseName(name string) (tenure.Group, error) {
+	exact, err := tenure.ParseGroup(name)
+	if err != nil || g.Of(exact) != nil {
+		return exact, err
+	}
+
+	return record.FoldGroup(exact), nil
 }
 
 // readsHub reports whether any of the groups reads an event hub.
