@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -46,10 +47,22 @@ func (s *Stream) Open(
 	return &reader{client: client, after: after}, nil
 }
 
+// positionOf returns the position of a record. Its leader epoch is -1 if it is unknown.
+func positionOf(offset int64, epoch int32) tenure.Position {
+	if epoch < 0 {
+		return tenure.At(offset)
+	}
+	return tenure.At(offset).WithOffset(fmt.Sprintf("%d@epoch%d", offset, epoch))
+}
+
 // epochOf returns the leader epoch of a position, or -1 if it has none, as after a reset.
+//
+// An epoch counts only for the record that it was stored with. If an operator edits the sequence number of a checkpoint
+// and we kept its epoch, a healthy log would look truncated.
 func epochOf(at tenure.Position) int32 {
-	epoch, err := strconv.ParseInt(at.Offset(), 10, 32)
-	if err != nil {
+	text, isSameRecord := strings.CutPrefix(at.Offset(), fmt.Sprintf("%d@epoch", at.SequenceNumber()))
+	epoch, err := strconv.ParseInt(text, 10, 32)
+	if !isSameRecord || err != nil {
 		return -1
 	}
 	return int32(epoch)
@@ -84,7 +97,7 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 			return page{}, &consumer.TruncatedError{Last: r.after.SequenceNumber() - 1}
 		}
 
-		p.End = tenure.At(record.Offset).WithOffset(fmt.Sprint(record.LeaderEpoch))
+		p.End = positionOf(record.Offset, record.LeaderEpoch)
 
 		// The marker that ends a transaction is not an event. The page still ends after it, or the lag would stay at 1.
 		if record.Attrs.IsControl() {
