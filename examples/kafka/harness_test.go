@@ -88,6 +88,7 @@ func newPlay(t *testing.T, broker *kafkatest.Broker, partitions int, settings ..
 	p.env = append(os.Environ(),
 		"TENURE_ENDPOINTS="+etcdtest.Shared()[0],
 		"TENURE_PREFIX=/"+p.topic,
+		"KAFKA_CLUSTER=eu",
 		"KAFKA_BROKERS="+broker.Addr(),
 		"KAFKA_TOPIC="+p.topic,
 		"DATABASE_URL="+postgres.URL("postgres"))
@@ -241,7 +242,7 @@ func (p *play) tenure(subcommand string, args ...string) ([]byte, error) {
 	}
 
 	var stderr bytes.Buffer
-	cmd := testkit.Command(binary, append(strings.Fields(subcommand+" "+p.topic+"/billing"), args...)...)
+	cmd := testkit.Command(binary, append(strings.Fields(subcommand+" kafka:eu/"+p.topic+"/billing"), args...)...)
 	cmd.Env = p.env
 	cmd.Stderr = &stderr
 

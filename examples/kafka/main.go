@@ -1,14 +1,20 @@
 // Command kafka applies each record of a Kafka topic to Postgres exactly once, with different keys in parallel. Start
 // any number of processes:
 //
-//	export KAFKA_BROKERS=localhost:9092 KAFKA_TOPIC=orders DATABASE_URL=postgres://localhost/shop
+//	export KAFKA_CLUSTER=eu KAFKA_BROKERS=localhost:9092 KAFKA_TOPIC=orders DATABASE_URL=postgres://localhost/shop
 //	tenure dev &
 //	go run -C examples/kafka .
 //
 // Tenure takes the place of Kafka's consumer group, so no offsets are committed to the brokers. To see the owners and
 // the checkpoints:
 //
-//	tenure partition list orders/billing
+//	tenure partition list kafka:eu/orders/billing
+//
+// KAFKA_CLUSTER is a name of your choice, which must differ between clusters. To take over from the Kafka group
+// "billing", or to hand back to it, stop all consumers and run one of these (see docs/streams.md):
+//
+//	go run -C examples/kafka . import-offsets
+//	go run -C examples/kafka . export-offsets
 //
 // Package kafkastream has all the code that talks to Kafka. Copy it together with this file.
 package main
@@ -26,6 +32,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kgo"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
@@ -57,12 +64,26 @@ func run(ctx context.Context) error {
 
 	// The processes of this program share the group "billing". Other programs need their own.
 	brokers := strings.Split(os.Getenv("KAFKA_BROKERS"), ",")
-	topic, err := kafkastream.New(os.Getenv("KAFKA_TOPIC"), "billing", kgo.SeedBrokers(brokers...))
+	cluster := os.Getenv("KAFKA_CLUSTER")
+	topic, err := kafkastream.New(cluster, os.Getenv("KAFKA_TOPIC"), "billing", kgo.SeedBrokers(brokers...))
 	if err != nil {
 		return err
 	}
 	defer topic.Close()
 
+	switch command := strings.Join(os.Args[1:], " "); command {
+	case "":
+		return consume(ctx, etcd, topic)
+	case "import-offsets":
+		return topic.ImportOffsets(ctx, etcd)
+	case "export-offsets":
+		return topic.ExportOffsets(ctx, etcd)
+	default:
+		return fmt.Errorf("the arguments are %q: want none, import-offsets or export-offsets", command)
+	}
+}
+
+func consume(ctx context.Context, etcd *clientv3.Client, topic *kafkastream.Stream) error {
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL")) // such as postgres://…/shop?pool_max_conns=20
 	if err != nil {
 		return fmt.Errorf("create the connection pool: %w", err)

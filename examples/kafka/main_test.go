@@ -38,6 +38,9 @@ func TestExample(t *testing.T) {
 		"RecreatedWhileRunning": playRecreatedWhileRunning,
 		"RecreatedWhileStopped": playRecreatedWhileStopped,
 		"ResetToOffset":         playResetToOffset,
+		"EditedCheckpoint":      playEditedCheckpoint,
+		"GiveUpBacklog":         playGiveUpBacklog,
+		"TwoClusterNames":       playTwoClusterNames,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -67,7 +70,7 @@ func playCheckStream(t *testing.T, broker *kafkatest.Broker) {
 	require.NoError(t, err)
 	require.NoError(t, deleted.Error())
 
-	stream, err := kafkastream.New(p.topic, "check", kgo.SeedBrokers(broker.Addr()))
+	stream, err := kafkastream.New("eu", p.topic, "check", kgo.SeedBrokers(broker.Addr()))
 	require.NoError(t, err)
 	defer stream.Close()
 
@@ -284,6 +287,57 @@ func playResetToOffset(t *testing.T, broker *kafkatest.Broker) {
 	p.operate("checkpoint reset", "0", "--force", "--to", "sequence:10")
 	p.produce(40)
 	p.requireExactlyOnce()
+}
+
+func playEditedCheckpoint(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 1)
+	p.produce(20)
+	a := p.start("a")
+	p.requireExactlyOnce()
+	p.stop(a)
+
+	// The operator moves the checkpoint back, and keeps the offset of a record from a later leader epoch.
+	p.operate("checkpoint reset", "0", "--to", "sequence:4,offset:19@epoch5")
+
+	// That is not a truncation.
+	p.produce(20)
+	p.start("a")
+	p.requireExactlyOnce()
+}
+
+// The steps are those of docs/operations.md.
+func playGiveUpBacklog(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 1)
+	p.produce(10)
+	a := p.start("a")
+	p.requireExactlyOnce()
+	p.stop(a)
+
+	// A backlog builds up, and the operator resets the partition to its end offset minus 1.
+	p.send(p.client(), p.records(100))
+	ends, err := p.admin().ListEndOffsets(t.Context(), p.topic)
+	require.NoError(t, err)
+	p.operate("checkpoint reset", "0", "--to", fmt.Sprint("sequence:", ends[p.topic][0].Offset-1), "--no-offset")
+
+	// Only the later records are applied.
+	p.produce(10)
+	p.start("a")
+	p.requireExactlyOnce()
+}
+
+func playTwoClusterNames(t *testing.T, broker *kafkatest.Broker) {
+	eu := newPlay(t, broker, 2)
+	eu.produce(10)
+	eu.start("eu")
+	eu.requireExactlyOnce()
+
+	// A second fleet has the same etcd prefix, topic and group. It shares neither partitions nor checkpoints.
+	us := newPlay(t, broker, 2)
+	us.env = append(us.env, "KAFKA_CLUSTER=us", "KAFKA_TOPIC="+eu.topic, "TENURE_PREFIX=/"+eu.topic)
+	us.want = eu.want
+	us.start("us")
+	us.requireExactlyOnce()
+	eu.awaitOwners("eu")
 }
 
 func TestExample_WaitsForBroker(t *testing.T) {

@@ -24,7 +24,7 @@ func TestStream_HoldsLittleOfBacklog(t *testing.T) {
 	broker := kafkatest.Start(t)
 	produceBacklog(t, broker, topic, partitions)
 
-	stream, err := kafkastream.New(topic, "slow", kgo.SeedBrokers(broker.Addr()))
+	stream, err := kafkastream.New("eu", topic, "slow", kgo.SeedBrokers(broker.Addr()))
 	require.NoError(t, err)
 	defer stream.Close()
 

@@ -76,7 +76,7 @@ func (m kafkaMember) consumeWithTenure(ctx context.Context) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	topic, err := kafkastream.New(kafkaTopic, "bench", kgo.SeedBrokers(m.Broker))
+	topic, err := kafkastream.New("eu", kafkaTopic, "bench", kgo.SeedBrokers(m.Broker))
 	if err != nil {
 		return err
 	}

@@ -1,11 +1,20 @@
 // Package kafkastream reads a Kafka topic as a [consumer.Stream]. It is an example to copy, not a supported package.
 //
-// A position's sequence number is Kafka's offset, its offset is the record's leader epoch, and its generation is the
-// topic's ID. The stream has [consumer.Bounds], so the consumer decides where each reader starts.
+// A position's sequence number is the Kafka offset of the last handled record, which is one less than what a Kafka
+// group commits. Its offset adds that record's leader epoch, as in "812@epoch3", and its generation is the topic's ID.
+// The stream has [consumer.Bounds], so the consumer decides where each reader starts.
 //
 // Leader epochs reveal a truncated log even after it has grown back. But a restore of the whole cluster can reuse the
 // epochs too, if a broker was restarted since the backup. After such a restore, keep the producers stopped until
 // the consumers have started, and have seen that the log is shorter.
+//
+// # Limits
+//
+// The brokers need Kafka 3.1 or later, whose fetches have topic IDs. With 2.8 and 3.0, every read fails with
+// INCONSISTENT_TOPIC_ID. Older brokers have no topic IDs at all, so a recreated topic can go unnoticed.
+//
+// Each partition has its own client, with two connections. 100 idle partitions take about 200 connections and 2,400
+// requests a minute, compared with 4 and 60 for a member of a Kafka group.
 //
 // # Memory and rate
 //
@@ -23,6 +32,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"regexp"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -38,28 +48,39 @@ type Event = consumer.Event[*kgo.Record]
 
 // Stream is a topic, as one consumer group reads it.
 type Stream struct {
+	cluster string
 	topic   string
 	group   string
 	options []kgo.Opt
 	client  *kgo.Client // for metadata and offsets. Each reader has its own client.
 }
 
+// clusterName excludes names such as "1". Tenure would take "kafka:1" for the host and port of an event hub.
+var clusterName = regexp.MustCompile(`^[A-Za-z][\w.-]*$`)
+
 // New returns the stream of a topic. options configure the connections to the brokers.
-func New(topic, group string, options ...kgo.Opt) (*Stream, error) {
+//
+// cluster is your name for the Kafka cluster, such as "eu". Clusters that share an etcd need different names, or their
+// consumers would form one group, and leave records of both unread. Another name starts without checkpoints.
+func New(cluster, topic, group string, options ...kgo.Opt) (*Stream, error) {
+	if !clusterName.MatchString(cluster) {
+		return nil, fmt.Errorf("the cluster's name is %q: want one like \"eu\" that matches %v", cluster, clusterName)
+	}
+
 	client, err := kgo.NewClient(options...)
 	if err != nil {
 		return nil, err
 	}
-	return &Stream{topic: topic, group: group, options: options, client: client}, nil
+	return &Stream{cluster: cluster, topic: topic, group: group, options: options, client: client}, nil
 }
 
 // Close closes the stream's connections.
 func (s *Stream) Close() { s.client.Close() }
 
-// Source describes the stream. Its checkpoints are named after the topic and the group.
+// Source describes the stream. Its group is named kafka:CLUSTER/TOPIC/GROUP.
 func (s *Stream) Source() consumer.Source {
 	return consumer.Source{
-		Group:            tenure.NewGroup(s.topic, s.group),
+		Group:            tenure.Group{Namespace: "kafka:" + s.cluster, Stream: s.topic, Name: s.group},
 		Partitions:       s.partitions,
 		Bounds:           s.bounds,
 		ChecksGeneration: true, // Each fetch has the topic's ID.

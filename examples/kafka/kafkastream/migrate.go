@@ -1,0 +1,147 @@
+package kafkastream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+)
+
+// ImportOffsets stores the committed offsets of the Kafka group with the same name as checkpoints. Both groups must be
+// stopped, and Tenure's must have no checkpoints. A partition without a committed offset starts at its first record.
+func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client) error {
+	return s.whileStopped(ctx, etcd, func(claims map[int32]*etcdstore.Claim) error {
+		committed, err := kadm.NewClient(s.client).FetchOffsets(ctx, s.group)
+		if err := errors.Join(err, committed.Error()); err != nil {
+			return fmt.Errorf("fetch the offsets of Kafka group %s: %w", s.group, err)
+		}
+		if len(committed[s.topic]) == 0 {
+			return fmt.Errorf("the Kafka group %s has no offsets for topic %s: check both names", s.group, s.topic)
+		}
+
+		// Check all partitions before the first write.
+		positions := make(map[int32]tenure.Position)
+		for partition, claim := range claims {
+			stored, err := claim.Start()
+			if err != nil {
+				return err
+			}
+			if !stored.IsZero() {
+				return fmt.Errorf("partition %d already has a checkpoint: if Kafka's offsets should replace it, first run "+
+					"tenure checkpoint delete %v --all", partition, s.Source().Group)
+			}
+
+			// Kafka names the next record to read, and Tenure the last one that was handled.
+			var last tenure.Position
+			if next, found := committed.Lookup(s.topic, partition); found && next.At > 0 {
+				last = positionOf(next.At-1, next.LeaderEpoch)
+			}
+			if positions[partition], err = s.withinBounds(ctx, partition, last); err != nil {
+				return err
+			}
+		}
+
+		for partition, claim := range claims {
+			if err := claim.Checkpoint(ctx, positions[partition]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// ExportOffsets commits the checkpoints as the offsets of the Kafka group with the same name. Both groups must be
+// stopped. Kafka's consumers repeat the records that were handled ahead of a checkpoint, as with Concurrency.
+func (s *Stream) ExportOffsets(ctx context.Context, etcd *clientv3.Client) error {
+	return s.whileStopped(ctx, etcd, func(claims map[int32]*etcdstore.Claim) error {
+		var offsets kadm.Offsets
+		var hasCheckpoints bool
+
+		// Every partition gets an offset, even an empty one. Without one, Kafka's consumers start at the end by default.
+		for partition, claim := range claims {
+			stored, err := claim.Start()
+			if err != nil {
+				return err
+			}
+			hasCheckpoints = hasCheckpoints || !stored.IsZero()
+
+			last, err := s.withinBounds(ctx, partition, stored)
+			if err != nil {
+				return err
+			}
+			offsets.AddOffset(s.topic, partition, last.SequenceNumber()+1, epochOf(last))
+		}
+
+		if !hasCheckpoints {
+			return fmt.Errorf("group %v has no checkpoints: check its name and the etcd prefix", s.Source().Group)
+		}
+		return kadm.NewClient(s.client).CommitAllOffsets(ctx, s.group, offsets)
+	})
+}
+
+// withinBounds returns the position in the current log after which all unhandled records follow. last may be zero.
+// If we committed an offset that is out of range, Kafka's consumers would skip to the end by default.
+func (s *Stream) withinBounds(ctx context.Context, partition int32, last tenure.Position) (tenure.Position, error) {
+	bounds, err := s.bounds(ctx, fmt.Sprint(partition))
+	if err != nil {
+		return tenure.Position{}, fmt.Errorf("get the bounds of partition %d: %w", partition, err)
+	}
+
+	isRecreated := last.Generation() != "" && last.Generation() != bounds.Generation
+	switch {
+	case isRecreated, last.SequenceNumber() <= bounds.Earliest.SequenceNumber():
+		last = bounds.Earliest
+	case last.SequenceNumber() > bounds.Latest.SequenceNumber():
+		return tenure.Position{}, fmt.Errorf("partition %d was handled up to %v, but ends at %v: wait for open "+
+			"transactions, or move the group back if the log was truncated", partition, last, bounds.Latest)
+	}
+	return last.WithGeneration(bounds.Generation), nil
+}
+
+// whileStopped calls migrate with claims on all partitions, which keep Tenure's consumers out. It fails if either
+// group is running.
+func (s *Stream) whileStopped(
+	ctx context.Context, etcd *clientv3.Client, migrate func(map[int32]*etcdstore.Claim) error,
+) (err error) {
+	groups, err := kadm.NewClient(s.client).ListGroups(ctx)
+	if err != nil {
+		return fmt.Errorf("list Kafka's groups: %w", err)
+	}
+	if group, found := groups[s.group]; found && group.State != "Empty" {
+		return fmt.Errorf("the Kafka group %s is %s, not Empty: stop its consumers first", s.group, group.State)
+	}
+
+	ids, err := s.partitions(ctx)
+	if err != nil {
+		return fmt.Errorf("list the partitions: %w", err)
+	}
+
+	store, err := etcdstore.New(ctx, etcd, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close(ctx)) }()
+
+	owned, err := store.Claim(ctx, s.Source().Group, "migration", ids, nil)
+	if err != nil {
+		return err
+	}
+	if len(owned) < len(ids) {
+		return fmt.Errorf("partitions of %v have owners: stop its consumers first", s.Source().Group)
+	}
+
+	claims := make(map[int32]*etcdstore.Claim)
+	for _, claim := range owned {
+		partition, err := parsePartition(claim.Record().PartitionID)
+		if err != nil {
+			return err
+		}
+		claims[partition] = claim
+	}
+	return migrate(claims)
+}
