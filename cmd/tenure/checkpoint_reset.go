@@ -175,6 +175,9 @@ func (f *resetFlags) checkSource(group tenure.Group, to consume.Target) error {
 	switch {
 	case f.source.Given():
 		return nil
+	case to.Position.IsZero() && record.IsHub(group) && !f.noOffset:
+		return problem.Misuse("--to "+f.to+" needs --source, to read positions from the stream",
+			"For an event hub, add --source eventhubs. For another stream, use --to sequence:N with --no-offset.")
 	case to.Position.IsZero():
 		return problem.MisuseWith("--to "+f.to+" needs --source, to read positions from the stream", f.skipByNumber(group))
 	case record.IsHub(group) && to.Position.Offset() == "" && !f.noOffset:

@@ -374,10 +374,12 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 	}
 
 	from := wanted[0].Checkpoint.Group
-	if !f.anyGroup {
-		if err := a.checkFileGroup(args[0], file, wanted[0].Checkpoint); err != nil {
-			return err
+	if !f.anyGroup && !sameGroup(args[0], from) {
+		if !isShortFor(args[0], from) {
+			return otherGroupError(file, from, group)
 		}
+
+		a.notef("using group %v of %s for %s", from, file, args[0])
 	}
 
 	targets := lists.Map(wanted, func(r groups.PartitionRecords) target { return target{PartitionRecords: r} })
@@ -404,6 +406,10 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 		return a.withReader(ctx, func(store *groups.Store) error {
 			// The file may have completed the name, and an export has whatever was in etcd.
 			s := &groupScope{app: a, ctx: ctx, store: store, group: from, called: args[0], trustedNamespace: group.Namespace}
+			if err := s.checkSpelling(file); err != nil {
+				return err
+			}
+
 			return s.follow(work)
 		})
 	}
@@ -417,32 +423,37 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 	})
 }
 
-// checkFileGroup returns an error unless a checkpoint from a file belongs to the group named on the command line.
-func (a *app) checkFileGroup(called, file string, c tenure.Checkpoint) error {
-	group, err := readGroup(called)
-	if err != nil {
+func otherGroupError(file string, found, want tenure.Group) error {
+	return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %v, not of %v", file, found, want),
+		"Nothing was changed. To import them anyway, add --any-group.")
+}
+
+// checkSpelling returns an error if the group, which is that of a file, is not the spelling that the operator means.
+func (s *groupScope) checkSpelling(file string) error {
+	// The command line may name an existing group that differs from the file's only in its spelling.
+	if called, _ := tenure.ParseGroup(s.called); called != s.group && record.IsHub(called) {
+		if exists, err := groupExists(s.ctx, s.store, called); exists || err != nil {
+			return cmp.Or(err, otherGroupError(file, s.group, called))
+		}
+	}
+
+	folded := record.FoldGroup(s.group)
+	if folded == s.group {
+		return nil
+	}
+
+	if exists, err := groupExists(s.ctx, s.store, s.group); exists || err != nil {
 		return err
 	}
 
-	// If we stored a handwritten $Default as it is spelled, no client of the event hub would find the checkpoint.
-	folded := record.FoldGroup(c.Group)
-	mayBeMisspelled := c.Group != folded && c.LastModifiedTime.IsZero()
-	isMisspelled := mayBeMisspelled && strings.Contains(folded.Namespace, ".servicebus.")
-
-	isShort := !sameGroup(called, c.Group)
-	if isMisspelled || (isShort && !isShortFor(called, c.Group)) {
-		return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %v, not of %v", file, c.Group, group),
-			"Nothing was changed. To import them anyway, add --any-group.")
+	// If we created a handwritten $Default as it is spelled, no client of the event hub would find its checkpoints, and
+	// later commands would change it instead of the real group.
+	isInAzure := strings.Contains(folded.Namespace, ".servicebus.")
+	if exists, err := groupExists(s.ctx, s.store, folded); exists || isInAzure || err != nil {
+		return cmp.Or(err, otherGroupError(file, s.group, folded))
 	}
 
-	if isShort {
-		a.notef("using group %v of %s for %s", c.Group, file, called)
-	}
-
-	if mayBeMisspelled {
-		a.notef("using group %v as it is spelled; the clients of an event hub would read %v instead", c.Group, folded)
-	}
-
+	s.notef("using group %v as it is spelled; the clients of an event hub would read %v instead", s.group, folded)
 	return nil
 }
 

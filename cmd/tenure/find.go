@@ -127,16 +127,12 @@ func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupSco
 	return a.withReader(ctx, func(store *groups.Store) error {
 		group := folded
 		if exact != folded {
-			bounded, cancel := context.WithTimeout(ctx, readLimit)
-			defer cancel()
+			exists, err := groupExists(ctx, store, exact)
+			if err != nil {
+				return err
+			}
 
-			// A user whose role covers only an event hub's group may not read its other spellings.
-			found, err := store.Read(bounded, exact)
-			switch {
-			case errors.Is(err, tenure.ErrPermissionDenied):
-			case err != nil:
-				return fmt.Errorf("read the group: %w", err)
-			case !found.IsEmpty():
+			if exists {
 				group = exact
 			}
 		}
@@ -144,6 +140,23 @@ func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupSco
 		scope := &groupScope{app: a, ctx: ctx, store: store, group: group, called: text, trustedNamespace: folded.Namespace}
 		return scope.follow(work)
 	})
+}
+
+// groupExists reports whether a group has records with exactly this spelling.
+func groupExists(ctx context.Context, store *groups.Store, group tenure.Group) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, readLimit)
+	defer cancel()
+
+	found, err := store.Read(ctx, group)
+	switch {
+	case errors.Is(err, tenure.ErrPermissionDenied):
+		// A user whose role covers only an event hub's group may not read its other spellings.
+		return false, nil
+	case err != nil:
+		return false, fmt.Errorf("read the group: %w", err)
+	}
+
+	return !found.IsEmpty(), nil
 }
 
 // follow calls work with a live mirror of the group.

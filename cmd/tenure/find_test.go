@@ -111,6 +111,28 @@ func TestGroupNames_ImportKeepsSpelling(t *testing.T) {
 
 	// In Azure, no client would read such a group.
 	importLine("ns.servicebus.windows.net/orders/$Default").require(t, exitUsage, "Nothing was changed")
+
+	// Nor does an import create a second spelling of an emulator's group.
+	importLine("localhost/orders/$default").require(t, exitOK)
+	importLine("localhost:5672/orders/$Default").require(t, exitUsage, "Nothing was changed")
+}
+
+func TestGroupNames_ChangesSpareOtherSpelling(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	const exact, folded = "broker:9093/a/b", "broker/a/b"
+	s.put("/tenure/v1/"+exact+"/checkpoint/0", `{"sequence_number":812}`)
+	s.put("/tenure/v1/"+folded+"/checkpoint/0", `{"sequence_number":7}`)
+
+	// The file is of the group that the command line does not name.
+	file := filepath.Join(t.TempDir(), "line")
+	require.NoError(t, os.WriteFile(file, []byte(`{"group":"`+folded+`","partition":"0","sequence_number":999}`), 0o600))
+	s.command("checkpoint", "import", exact, file).require(t, exitUsage, "Nothing was changed")
+
+	// A repeated deletion finds only the other group.
+	s.command("group", "delete", exact).require(t, exitOK)
+	s.command("group", "delete", exact).require(t, exitUsage, "as it is stored")
+	require.Contains(t, s.command("checkpoint", "export", folded).stdout, `"sequence_number":7`)
 }
 
 func TestGroupNames(t *testing.T) {

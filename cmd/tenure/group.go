@@ -147,9 +147,9 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 
 func (s *operation) deleteGroup(dryRun bool) error {
 	// If the user deletes the local group orders/billing and repeats the command, that name now matches an event hub's
-	// group, which we would delete too.
-	if !sameGroup(s.called, s.group) {
-		return problem.MisuseWith("the command needs the group's full name",
+	// group, which we would delete too. The same goes for a name that differs from another only in its spelling.
+	if called, _ := tenure.ParseGroup(s.called); called != s.group {
+		return problem.MisuseWith("the command needs the group's full name, as it is stored",
 			advice.Run("If you mean this one:", "tenure group delete", s.group.String()))
 	}
 

@@ -2,6 +2,7 @@ package record
 
 import (
 	"math"
+	"net"
 	"strings"
 
 	"github.com/tenure-go/tenure"
@@ -14,8 +15,8 @@ import (
 // the namespace of [tenure.NewGroup], and those like "kafka:eu", which cannot be the address of a host.
 func IsHub(g tenure.Group) bool {
 	_, afterColon, _ := strings.Cut(g.Namespace, ":")
-	isIPv6OrURL := strings.ContainsAny(afterColon, ":/")
-	mayBeAddress := afterColon == "" || isNumber(afterColon) || isIPv6OrURL
+	isHostOrURL := afterColon == "" || isNumber(afterColon) || strings.ContainsAny(g.Namespace, "[/")
+	mayBeAddress := isHostOrURL || net.ParseIP(g.Namespace) != nil
 
 	return mayBeAddress && g != tenure.NewGroup(g.Stream, g.Name)
 }

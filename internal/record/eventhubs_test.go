@@ -50,7 +50,7 @@ func TestFoldGroup_StripsNamespacePort(t *testing.T) {
 
 func TestFoldGroup_KeepsNamesOfOtherStreams(t *testing.T) {
 	t.Parallel()
-	for _, namespace := range []string{"local", "kafka:EU", "kafka:eu-1.example"} {
+	for _, namespace := range []string{"local", "kafka:EU", "kafka:eu-1.example", "kafka:eu:prod"} {
 		group := tenure.Group{Namespace: namespace, Stream: "OrderEvents", Name: "Billing"}
 		require.False(t, record.IsHub(group), namespace)
 		require.Equal(t, group, record.FoldGroup(group))
