@@ -12,6 +12,8 @@ import (
 
 // All partitions feed one goroutine, which inserts their events together and then acknowledges them. It does so once a
 // minute, and whenever a partition moves.
+//
+//nolint:gocognit // The documentation would not show a helper.
 func ExampleLoop() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()

@@ -115,7 +115,8 @@ func TestNack_BadReleaseSkipsOnlyTenEvents(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// Each event has a Receive of its own. The acknowledgement of a much later one ends no series either.
 		s, _ := steady(time.Second)
-		w.start(s, consumer.Loop(ackWait, w.shipping(rejecting(errRejected, func(n int64) bool { return n != 30 }))), options{})
+		rejectOthers := rejecting(errRejected, func(n int64) bool { return n != 30 })
+		w.start(s, consumer.Loop(ackWait, w.shipping(rejectOthers)), options{})
 		pass(3 * time.Minute)
 
 		require.Equal(t, upTo(10), w.skipped())
@@ -162,7 +163,7 @@ func TestLoop_RestartDoesNotCountSkipsAgain(t *testing.T) {
 
 		ack((<-calls).receive(2)...)
 		w.requireCheckpoint(14)
-		require.EqualValues(t, 12, p.counter(t, "tenure_events_missed_total", "skipped"))
+		require.InDelta(t, 12, p.counter(t, "tenure_events_missed_total", "skipped"), 0)
 	})
 }
 

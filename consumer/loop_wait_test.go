@@ -109,7 +109,7 @@ func TestAckWait_LimitsCostOfLostAcknowledgement(t *testing.T) {
 }
 
 func TestAckWait_ShowsOutageUntilSuccess(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(_ *testing.T, w *world) {
 		// The program retries its destination in silence, and its queue has room.
 		var isUp atomic.Bool
 		w.start(backlog(10), consumer.Loop(ackWait, w.shipping(func(e received) {

@@ -356,7 +356,8 @@ func TestRead_ResumesSoonAfterLongBlock(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// Each new connection hangs, while the bounds work.
 		var isUp atomic.Bool
-		s := consumer.Poll(onePartition(), time.Second, func(ctx context.Context, _ string, at tenure.Position) (page, error) {
+		source := onePartition()
+		s := consumer.Poll(source, time.Second, func(ctx context.Context, _ string, at tenure.Position) (page, error) {
 			if !isUp.Load() {
 				<-ctx.Done()
 			}

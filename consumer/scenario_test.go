@@ -351,7 +351,9 @@ func TestSlowKey_DelaysNoOtherKey(t *testing.T) {
 	}{
 		"slow calls have most of CheckpointCount": {nil, options{Concurrency: 30, CheckpointCount: 25}},
 		"slow calls have most of ReadAhead":       {nil, options{Concurrency: 30, ReadAhead: 11}},
-		"a large event has raised the estimate":   {[]func(*event){queue, large}, options{Concurrency: 8, BufferBytes: 8 << 20}},
+		"a large event has raised the estimate": {
+			[]func(*event){queue, large}, options{Concurrency: 8, BufferBytes: 8 << 20},
+		},
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
 			// The calls of the first 20 events do not return during the test.

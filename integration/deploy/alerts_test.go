@@ -75,8 +75,8 @@ func TestAlerts_FireOnlyForExpectedSeries(t *testing.T) {
 	}
 }
 
-// The table in docs/operations.md holds for the metrics of real members and a real monitor. Only the command's own tests
-// can run those in virtual time, so they play the situations.
+// The table in docs/operations.md holds for the metrics of real members and a real monitor. Only the command's own
+// tests can run those in virtual time, so they play the situations.
 func TestAlerts_PageOnlyForStoppedFleets(t *testing.T) {
 	dir := t.TempDir()
 	play := testkit.Command("go", "test", "-C", "../..", "-count=1", "-run", "^TestSituations_",

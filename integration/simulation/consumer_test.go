@@ -648,7 +648,7 @@ func (l *eventLog) covers(e *event) bool {
 	return l.isCurrent(at) && (e.number <= at.SequenceNumber() || seqset.Has(l.ahead, e.number))
 }
 
-func (c *consumers) recordChanged(p *partition, key, before, after string) {
+func (c *consumers) recordChanged(p *partition, key, _, after string) {
 	l := p.log
 
 	switch kind, _, _ := strings.Cut(key, "/"); {

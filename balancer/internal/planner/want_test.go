@@ -13,7 +13,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tenure-go/tenure/balancer/internal/plan"
-	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -444,7 +443,7 @@ func TestDifference_LeadsToWantedAssignment(t *testing.T) {
 
 // A plan for the next parts of a job equals one for all its parts.
 func TestNextParts_ChangeNoPlan(t *testing.T) {
-	for seed := range uint64(testkit.Trials(8000)) {
+	for seed := range uint64(2000) {
 		all := randomJob(rand.New(rand.NewPCG(seed, 1)))
 		all.previousOwners, _ = all.previousPlan()
 

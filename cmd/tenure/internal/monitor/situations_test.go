@@ -370,7 +370,9 @@ func (f *fleet) runSDKClient() {
 	position := f.broker.get().last()
 	f.every(busy, func() {
 		owned, err = store.ClaimOwnership(ctx, owned)
-		assert.NoError(f.t, err)
+		if !assert.NoError(f.t, err) {
+			return
+		}
 
 		last := f.broker.get().last()
 		if last.SequenceNumber() <= position.SequenceNumber() {
