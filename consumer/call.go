@@ -217,16 +217,19 @@ func (d *delivery[T]) awaitTurn(turn *admission.Turn, call *schedule.Call[Event[
 // succeeded completes a successful call, and returns the next one for the same goroutine.
 func (d *delivery[T]) succeeded(call *schedule.Call[Event[T]]) *schedule.Call[Event[T]] {
 	d.mu.Lock()
-	d.countSuccess(call)
+	now := time.Now()
+	d.countSuccess(call, now)
 
-	next := d.next(time.Now())
+	next := d.next(now)
 	if d.needsLoop() {
 		signal(d.changed)
 	}
 
-	d.mu.Unlock()
+	if d.needsFiller() {
+		signal(d.roomFreed)
+	}
 
-	signal(d.roomFreed)
+	d.mu.Unlock()
 	d.markSuccess()
 
 	return next
@@ -249,11 +252,16 @@ func (d *delivery[T]) needsLoop() bool {
 	}
 }
 
+// needsFiller is needsLoop for the filler. With a full buffer, it would wake for each event, and find too little room.
+func (d *delivery[T]) needsFiller() bool {
+	return d.isWorthReading(d.room()) || d.hasIdleCall() || d.ownership.handler.wait > 0
+}
+
 // countSuccess ends a call whose events are handled. The caller holds d.mu.
-func (d *delivery[T]) countSuccess(call *schedule.Call[Event[T]]) {
+func (d *delivery[T]) countSuccess(call *schedule.Call[Event[T]], now time.Time) {
 	d.schedule.Succeeded(call)
 	d.progress.handled += len(call.Events)
-	d.consumer.meters.countCall(call.Began, len(call.Events), nil)
+	d.consumer.meters.countCall(now.Sub(call.Began), len(call.Events), nil)
 
 	d.failures.skipsInARow = 0
 	d.readiness.hasMovedOn = true

@@ -50,7 +50,7 @@ type failureState struct {
 // partition must stop.
 func (d *delivery[T]) callFailed(call *schedule.Call[Event[T]], cause error) error {
 	class, delay := retry.ClassOf(cause)
-	d.consumer.meters.countCall(call.Began, len(call.Events), cause)
+	d.consumer.meters.countCall(time.Since(call.Began), len(call.Events), cause)
 
 	// The scheduler splits the batch or sets the time of the retry. attempts is 0 unless this call counts as one.
 	d.mu.Lock()

@@ -48,8 +48,8 @@ func newMeters() meters {
 }
 
 // countCall counts a call that has returned err, and its events.
-func (m *meters) countCall(began time.Time, events int, err error) {
-	m.calls.Observe(time.Since(began).Seconds())
+func (m *meters) countCall(took time.Duration, events int, err error) {
+	m.calls.Observe(took.Seconds())
 
 	if err == nil {
 		m.succeeded.Add(float64(events))

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"fmt"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -111,7 +112,7 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 // The deletion cannot wait for a later checkpoint. If the member stored a mark in between and then crashed, the next
 // owner would start after the events, and their records would stay.
 func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records []groups.SkippedEvent) error {
-	if err := d.deleteSkipped(records, func() { d.countSuccess(call) }); err != nil {
+	if err := d.deleteSkipped(records, func() { d.countSuccess(call, time.Now()) }); err != nil {
 		return err
 	}
 
