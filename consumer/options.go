@@ -71,7 +71,7 @@ type Options struct {
 	ReadAhead int
 
 	// BufferBytes is the approximate memory limit for events that are read but not yet processed. Each counts with its
-	// [Event].Size, the lengths of its key and offset, and 400 bytes of overhead. Its memory is freed once it is
+	// [Event].Size, the lengths of its key and offset, and 470 bytes of overhead. Its memory is freed once it is
 	// processed, or its partition is released.
 	//
 	// The limit is divided equally among the consumer's partitions. Each may exceed its share by one event, or by one

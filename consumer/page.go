@@ -20,7 +20,7 @@ const (
 	defaultEventSize = 1 << 10
 
 	// eventOverhead is roughly what the scheduler needs for an event with a unique key.
-	eventOverhead = 400
+	eventOverhead = 470
 
 	// minJump is the minimum number of already processed events that justifies reopening the reader after them.
 	minJump = 1000
