@@ -111,7 +111,9 @@ func namesUsedBy(file *ast.File) (names []string) {
 			case imported[types.ExprString(node.X)]:
 				names = append(names, types.ExprString(node))
 			case called[node] && node.Sel.Name == "Store":
-			// This is a method, as of sync.Map. balancer.Options.Store cannot be called.
+				// This is a method, as of sync.Map. balancer.Options.Store cannot be called.
+			case types.ExprString(node) == "group.State":
+				// This is the state of a Kafka group.
 			default:
 				names = append(names, node.Sel.Name)
 			}
