@@ -57,7 +57,11 @@ func runKeyConsumer(failing string) error {
 		}
 		fmt.Println(int64(now), event.Partition.ID, event.Value.SequenceNumber)
 		return nil
-	}), &consumer.Options{Options: balancer.Options{OwnerID: os.Getenv("OWNER"), LeaseTTL: ttl}, Concurrency: 16})
+	}), &consumer.Options{
+		Options:         balancer.Options{OwnerID: os.Getenv("OWNER"), LeaseTTL: ttl},
+		Concurrency:     16,
+		CheckpointCount: 1000, // which limits what a crash repeats
+	})
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,14 @@ func TestDoctor_HealthyFleet(t *testing.T) {
 	r := f.operate("doctor -o json")
 	r.require(t, exitOK)
 	found := findings(t, r)
+
+	// A worker has no lag, so one look cannot tell whether it makes progress.
+	group := found["local/orders/billing"][0]
+	require.Equal(t, "3 partitions, 3 owned, by 1 member", group.What)
+	require.Equal(t, inspect.Note, group.Severity)
+	require.Contains(t, r.stdout, "cannot tell an idle partition from a stuck one")
+	delete(found, group.About)
+
 	for about, all := range found {
 		for _, finding := range all {
 			// The machine may be busy, and the etcd is one for tests.
@@ -49,7 +57,6 @@ func TestDoctor_HealthyFleet(t *testing.T) {
 			}
 		}
 	}
-	require.Equal(t, "3 partitions, 3 owned, by 1 member", found["local/orders/billing"][0].What)
 	require.Contains(t, found["permissions"][0].What, "may read and write everything under /tenure/v1/")
 	require.Contains(t, found["leases"][0].What, "the shortest lease is 2s")
 
