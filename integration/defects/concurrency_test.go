@@ -113,7 +113,7 @@ func concurrency() []Defect {
 			`rest[1:]`, `nil`,
 		), Finder{consumer, "TestRewind_KeepsSkipsAndResets"}},
 		{"A recreated record counts as restored", delivery("rewind.go",
-			`stored.Expect(found.ID)`, `stored.Expect(stored.Record)`,
+			`stored.Expect(found.ID)`, `stored.Expect(stored.Record + found.ID[:0])`,
 		), Finder{consumer, "TestRewind_NotForMissingRecord"}},
 		{"A start against an empty database hides the restore that follows", delivery("summarizer.go",
 			`Former:     s.former,`, ``,

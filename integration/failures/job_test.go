@@ -137,11 +137,11 @@ func TestJob_BrokenMachineFailsFewPartsWithThreeAttempts(t *testing.T) {
 	})
 }
 
-// The machine fails one part after another, for as long as the others need for the rest.
+// The machine fails ten parts at a time, five for each slot, for as long as the others need for the rest.
 func TestJob_BrokenMachineFailsPartsWithoutCheck(t *testing.T) {
 	for name, size := range map[string]struct{ attempts, limit int }{
-		"10 attempts": {10, 8},
-		"3 attempts":  {3, 42},
+		"10 attempts": {10, 30},
+		"3 attempts":  {3, 48},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, parts, func(t *testing.T, f *fleet) {
@@ -168,7 +168,7 @@ func TestJob_EndsDespiteTransientErrors(t *testing.T) {
 	})
 }
 
-// Transient errors use no attempts, so the broken machine retries its two parts until an operator drains it.
+// Transient errors use no attempts, so the broken machine retries its ten parts until an operator drains it.
 func TestJob_TransientErrorsBlockItWithoutCheck(t *testing.T) {
 	play(t, parts, func(t *testing.T, f *fleet) {
 		run := f.startJob(program{transient: true})
@@ -177,12 +177,12 @@ func TestJob_TransientErrorsBlockItWithoutCheck(t *testing.T) {
 
 		_, hasEnded := run.await()
 		require.False(t, hasEnded)
-		require.Equal(t, parts-2, run.done())
+		require.Equal(t, parts-10, run.done())
 		require.Zero(t, f.figures().moves)
 	})
 }
 
-// The parts keep their slots while they wait, so only six of them use attempts, and their delays outlast the outage.
+// Only five parts per slot use attempts, and their delays outlast the outage.
 func TestJob_OutageFailsNoPart(t *testing.T) {
 	playBoth(t, parts, func(t *testing.T, f *fleet, p program) {
 		run := f.startJob(p)
