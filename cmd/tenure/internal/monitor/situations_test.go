@@ -369,9 +369,8 @@ func (f *fleet) runSDKClient() {
 
 	position := f.broker.get().last()
 	f.every(busy, func() {
-		owned, err = store.ClaimOwnership(ctx, owned)
-		if !assert.NoError(f.t, err) {
-			return
+		if owned, err = store.ClaimOwnership(ctx, owned); err != nil {
+			f.t.Error(err)
 		}
 
 		last := f.broker.get().last()
