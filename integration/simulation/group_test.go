@@ -321,6 +321,8 @@ func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
 		g.electedAt = g.w.now()
 	case kind == "grace" && after == "":
 		g.named(name).gracesLast()
+	case kind == "grace":
+		g.named(name).hasGrace = true
 	case kind == "control" && !strings.HasPrefix(name, "attempts/"):
 		g.w.unsettle(0)
 		g.w.stir(0)

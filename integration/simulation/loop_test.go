@@ -405,7 +405,10 @@ func (e *event) mayBeReadAgain() bool {
 }
 
 // failsLoop reports whether a Loop will always fail on an event, or on one that may be in the same batch or window.
-func (l *eventLog) failsLoop(e *event) bool {
+func (l *eventLog) failsLoop(e *event) bool { return l.sharesWindow(e, (*fault).isLasting) }
+
+// sharesWindow is failsLoop for the poison events that counts selects.
+func (l *eventLog) sharesWindow(e *event, counts func(poison *fault) bool) bool {
 	in := l.program()
 	if !in.isLoop() || e.state != statePending {
 		return false
@@ -421,7 +424,7 @@ func (l *eventLog) failsLoop(e *event) bool {
 		case room == 0:
 			return false
 		case other.isSkippedByNack() || other.state == stateSkipped:
-		case other.poison.isLasting() && other.poison.how.hitsHandler():
+		case counts(other.poison) && other.poison.how.hitsHandler():
 			return true
 		case other.poison == nil && other.fate == fateOwed:
 			room--

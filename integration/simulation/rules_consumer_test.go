@@ -165,7 +165,9 @@ func (l *eventLog) failuresAreReported() {
 // that event. The report of an outage stays until the next retry, which can take as long as the longest RetryAfter.
 func (l *eventLog) reportedEventIsToBlame() {
 	if e := l.reportedEvent(); e != nil && l.p.group.spec.Dependency.RateLimit == 0 {
-		l.p.expectf(l.world().within(2*time.Minute, e, e.poison != nil || l.failsLoop(e)), "it names the good event %v", e)
+		// A Loop names its oldest unacknowledged event.
+		isToBlame := e.poison != nil || l.sharesWindow(e, func(poison *fault) bool { return poison != nil })
+		l.p.expectf(l.world().within(2*time.Minute, e, isToBlame), "it names the good event %v", e)
 	}
 }
 
