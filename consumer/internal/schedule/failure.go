@@ -20,6 +20,7 @@ type failure struct {
 	count int       // failed calls in this run
 	waits int       // those of them that have split no batch, and so have doubled the delay
 	err   error     // the latest error, nil if the event has failed only in earlier runs
+	at    time.Time // when err was returned
 	due   time.Time // when the next retry is due
 
 	// soonest is how far due may be brought forward, during an outage and at its end. See outage.go.
@@ -63,6 +64,7 @@ func (s *Scheduler[E]) CountFailure(c *Call[E], err error, now time.Time) (attem
 		f := s.failureOf(e)
 		f.count++
 		f.err = err
+		f.at = now
 		f.stalled = false
 		f.wasAlone = isAlone
 		f.isSkippable = class != retry.Transient

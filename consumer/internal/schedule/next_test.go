@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -23,4 +24,32 @@ func TestWithdraw_KeepsTurnOfRetry(t *testing.T) {
 
 	require.True(t, f.Next(f.now, 1, 0).retry)
 	require.False(t, f.Next(f.now, 1, 0).retry)
+}
+
+// The oldest failed event holds back the checkpoint, and is the one that an operator is told about. It must not wait for
+// all the retries that an outage has left behind.
+func TestNext_RetriesOldestWithinMinuteAfterOutage(t *testing.T) {
+	// The first calls of 200 keys fail. The oldest event's call fails last, so its retry is the last in line.
+	f := newFeeder(2)
+	f.feed("oldest")
+	oldest := f.Next(f.now, 1, 0)
+
+	for key := range 200 {
+		f.feed(strconv.Itoa(key))
+		c := f.Next(f.now, 1, 0)
+		f.CountFailure(c, errBroken, f.now)
+		f.End(c)
+	}
+
+	f.now = f.now.Add(time.Second)
+	f.CountFailure(oldest, errBroken, f.now)
+	f.End(oldest)
+
+	// The outage ends, and each retry takes a second.
+	for range 60 {
+		f.Succeeded(f.Next(f.now, 1, 0))
+		f.now = f.now.Add(time.Second)
+	}
+
+	require.Equal(t, "oldest", f.Next(f.now, 1, 0).events[0].key.name)
 }

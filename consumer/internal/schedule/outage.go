@@ -42,15 +42,37 @@ func (s *Scheduler[E]) oldestSkippable() *event[E] {
 	return nil
 }
 
-// promoteOldest gives the next turn to the only event that can use an attempt in an outage, if that has been due for a
-// minute. If 2,000 bad events all took turns, each attempt of the oldest would take half an hour.
-func (s *Scheduler[E]) promoteOldest(now time.Time) {
-	if !s.isDown() {
-		return
+// overdue returns the failed event that must not wait for its turn any longer, or nil.
+func (s *Scheduler[E]) overdue(now time.Time) *event[E] {
+	// In an outage, only one event can use an attempt. If 2,000 bad events all took turns, each of its attempts would take
+	// half an hour.
+	if s.isDown() {
+		if e := s.oldestSkippable(); e != nil && now.Sub(e.failure.due) >= maxRetryDelay {
+			return e
+		}
+
+		return nil
 	}
 
-	e := s.oldestSkippable()
-	if e == nil || now.Sub(e.failure.due) < maxRetryDelay {
+	// Afterwards, 2,000 retries may be due, and the oldest event has the longest backoff. If it came last, it would hold
+	// back the checkpoint all that time, and an operator would be told to skip it. It passes the others at most once a
+	// minute, so it cannot starve them.
+	at := slices.IndexFunc(s.failed, (*event[E]).blocksKey)
+	if at < 0 {
+		return nil
+	}
+
+	if f := s.failed[at].failure; f.due.After(now) || now.Sub(f.at) < maxRetryDelay {
+		return nil
+	}
+
+	return s.failed[at]
+}
+
+// promoteOldest gives the next turn to the oldest failed event, if that is overdue.
+func (s *Scheduler[E]) promoteOldest(now time.Time) {
+	e := s.overdue(now)
+	if e == nil {
 		return
 	}
 
