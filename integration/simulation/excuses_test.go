@@ -39,7 +39,7 @@ var (
 	limitLoopDelay   = limit{"delay of a Loop", "consumer/loop.go", "A move ends either wait"}
 	limitTakenBack   = limit{"taken back", "docs/exactly-once.md", "changes or takes back a `--reapply`"}
 	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
-	limitRewind      = limit{"rewind", "internal/driver/ledger.go", "after all other calls have returned"}
+	limitRewind      = limit{"rewind", "docs/exactly-once.md", "reapplies them before any later event"}
 	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
 )
 

@@ -35,6 +35,7 @@ type group struct {
 	records  map[string]string
 	stated   map[string]groups.MemberRecord
 	assigned map[string][]string
+	graces   map[string]*member // who has written the record
 
 	stopWatching context.CancelFunc
 
@@ -114,7 +115,7 @@ func (w *world) newGroup(index int, spec groupSpec) *group {
 	g := &group{
 		w: w, index: index, spec: spec, id: groupID(index),
 		records: make(map[string]string), stated: make(map[string]groups.MemberRecord),
-		assigned: make(map[string][]string),
+		assigned: make(map[string][]string), graces: make(map[string]*member),
 	}
 	g.prefix = "/tenure/v1/" + g.id.String() + "/"
 
@@ -320,9 +321,9 @@ func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
 	case kind == "planner" && kv.Version == 1:
 		g.electedAt = g.w.now()
 	case kind == "grace" && after == "":
-		g.named(name).gracesLast()
+		g.graces[name].gracesLast()
 	case kind == "grace":
-		g.named(name).hasGrace = true
+		g.graces[name] = g.named(name)
 	case kind == "control" && !strings.HasPrefix(name, "attempts/"):
 		g.w.unsettle(0)
 		g.w.stir(0)
@@ -473,10 +474,13 @@ func (m *member) hasRecord() bool {
 	return m.group.stated[m.process.name].ProgramVersion == m.process.id
 }
 
-// hasLeft reports whether the member's lease has ended, and no later process has its name.
-func (m *member) hasLeft() bool {
-	isGone := m.hasReturned || m.process.isDead() || m.isHung
-	return m.joinedAt > 0 && isGone && !m.hasRecord() && m.group.named(m.process.name) == m
+// hasLeft reports whether the member is gone, and no later process has its name.
+func (m *member) hasLeft() bool { return m.isGone() && m.group.named(m.process.name) == m }
+
+// isGone reports whether the member's lease has ended for good.
+func (m *member) isGone() bool {
+	hasStopped := m.hasReturned || m.process.isDead() || m.isHung
+	return m.joinedAt > 0 && hasStopped && !m.hasRecord()
 }
 
 // hasJustDiedDraining reports whether the member's lease may outlive its record, which it has deleted itself.

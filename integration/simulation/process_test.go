@@ -113,7 +113,6 @@ type member struct {
 	everListed map[string]bool // by its source
 	groupsList string          // the record of the partitions, when it called its source before joining
 	isHung     bool            // Its loop is blocked.
-	hasGrace   bool            // It has written that record, which completes its join.
 
 	joinedAt    time.Duration
 	leftAt      time.Duration // when its lease has last ended

@@ -154,8 +154,7 @@ func (p *partition) hungCallsLosePartition() {
 // A reservation lasts for the grace after the member's lease has ended, to within a third of the TTL.
 func (m *member) gracesLast() {
 	w := m.process.w
-	diedJoining := m.process.isDead() && !m.hasGrace // The record is its predecessor's.
-	if m.hasLeft() && !diedJoining && w.reachesEtcd(m.leftAt-w.drainTimeout()-aftermath) {
+	if m.isGone() && w.reachesEtcd(m.leftAt-w.drainTimeout()-aftermath) {
 		m.expectf(w.now()-m.leftAt >= m.options.Grace-w.leaseTTL()/3-tick, "it left at %v", m.leftAt)
 	}
 }
