@@ -48,8 +48,8 @@ type eventLog struct {
 	latestLoop *loop           // or nil
 	snapshot   tenure.Position // of the latest event that a Loop has handled
 
-	// What the latest claim has found: the checkpoint's field Blocked, or no checkpoint.
-	wasBlocked, wasNew bool
+	wasBlocked bool // the checkpoint's field, as the latest claim has found it
+	wasNew     bool // A claim has found no checkpoint, and no reader has shown the start since.
 
 	awaitsStart bool    // No owner has resolved "latest" yet.
 	start       outcome // when one has
@@ -815,6 +815,7 @@ func (l *eventLog) wasReset(c tenure.Checkpoint) {
 
 	l.highestRead = max(l.highestRead, last)
 	l.skipsInARow = 0
+	l.wasNew = false
 	l.awaitsStart = false
 
 	request, _ := ledger.DecodeForget(c.State.Forget)

@@ -420,8 +420,11 @@ func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
 
 	if l := p.log; l != nil {
 		l.wasBlocked = l.checkpoint.State.Blocked
-		l.wasNew = l.checkpoint.Position.IsZero()
 		l.evidence = outcome{}
+
+		// An owner can store "latest", and lose the partition before it opens a reader. Its successor's reader shows the
+		// model where the group has started.
+		l.wasNew = l.wasNew || l.checkpoint.Position.IsZero()
 	}
 
 	switch {
