@@ -72,7 +72,7 @@ type Options struct {
 
 	// BufferBytes is the approximate memory limit for events that are read but not yet processed. Each counts with its
 	// [Event].Size, the lengths of its key and offset, and 470 bytes of overhead. Its memory is freed once it is
-	// processed, or its partition is released.
+	// processed, or its partition is released and has no call in progress.
 	//
 	// The limit is divided equally among the consumer's partitions. Each may exceed its share by one event, or by one
 	// page of [Poll]. If its share shrinks because the consumer gains partitions, it keeps the events that it has read,

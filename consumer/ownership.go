@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -45,8 +46,11 @@ func own[T any](ctx context.Context, c *Consumer, stream Stream[T], handler Hand
 		return err
 	}
 
+	// If a call hangs, we may never return. The partition is then taken away, and the others get its share of BufferBytes.
 	c.owning.Add(1)
-	defer c.owning.Add(-1)
+	giveUpShare := sync.OnceFunc(func() { c.owning.Add(-1) })
+	defer giveUpShare()
+	defer context.AfterFunc(run.Owned, giveUpShare)()
 
 	log := run.Log.With(zap.String("partition", run.ID))
 	o := &ownership[T]{

@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
@@ -281,6 +282,41 @@ func TestFailingKey_OthersContinueWhenShareGrows(t *testing.T) {
 		w.start(s, h, o)
 		pass(time.Minute)
 		require.EqualValues(t, 600, handled.Load())
+	})
+}
+
+// A call never returns, and its partition is taken away. That partition must not keep its share of BufferBytes.
+func TestFailingKey_OthersGetShareOfAbandonedPartition(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := backlog(600, keys(2))
+		s.ids = []string{"0", "1"}
+
+		hung := make(chan struct{})
+		defer close(hung)
+
+		var handled atomic.Int64
+		h := consumer.Each(func(_ context.Context, e event) error {
+			switch {
+			case e.Partition.ID == "0":
+				<-hung
+			case e.Key == "0":
+				return tenure.RetryAfter(time.Hour, errBroken)
+			default:
+				handled.Add(1)
+			}
+
+			return nil
+		})
+
+		// In the other partition, a failing key fills half of the buffer.
+		w.start(s, h, options{Concurrency: 4, BufferBytes: 560 << 10})
+		pass(time.Minute)
+		require.Less(t, handled.Load(), int64(300))
+
+		// An operator pauses the partition that hangs. It is released after the drain timeout.
+		require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, groups.Control{}, "0"))
+		pass(time.Minute)
+		require.EqualValues(t, 300, handled.Load())
 	})
 }
 

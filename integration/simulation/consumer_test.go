@@ -921,7 +921,7 @@ func (l *eventLog) due(in program, blocks func(*event) bool) (all []*event, isBl
 
 // eventBytes returns how much of BufferBytes an event uses, at most. nil stands for an ordinary one.
 func eventBytes(e *event) int {
-	const ordinary, overhead = 1 << 10, 410
+	const ordinary, overhead = 1 << 10, 480
 	if e == nil || e.size == 0 {
 		return ordinary + overhead
 	}
