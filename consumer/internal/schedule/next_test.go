@@ -26,8 +26,8 @@ func TestWithdraw_KeepsTurnOfRetry(t *testing.T) {
 	require.False(t, f.Next(f.now, 1, 0).retry)
 }
 
-// The oldest failed event holds back the checkpoint, and is the one that an operator is told about. It must not wait for
-// all the retries that an outage has left behind.
+// The oldest failed event holds back the checkpoint, and is the one that an operator is told about. It must not wait
+// for all the retries that an outage has left behind.
 func TestNext_RetriesOldestWithinMinuteAfterOutage(t *testing.T) {
 	// The first calls of 200 keys fail. The oldest event's call fails last, so its retry is the last in line.
 	f := newFeeder(2)
