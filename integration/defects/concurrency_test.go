@@ -62,7 +62,7 @@ func concurrency() []Defect {
 			`k.isFailing() || isInList`, `k.isFailing()`,
 		), Finder{consumer, "TestFailingKey_Webhooks"}},
 		{"The list of handled events grows without a limit", scheduler("checkpoint.go",
-			`s.listBytes >= fullList`, `false`,
+			`!s.IsListFull() && s.listBytes+s.endedGrowth+s.runningGrowth < listBudget`, `true`,
 		), Finder{consumer, "TestFailingKey_LimitIsPublished"}},
 		{"A new run of the handler forgets which events have failed", scheduler("schedule.go",
 			`	s.inherit(failed)`, `	s.inherit(nil)`,
