@@ -53,3 +53,25 @@ func TestNext_RetriesOldestWithinMinuteAfterOutage(t *testing.T) {
 
 	require.Equal(t, "oldest", f.Next(f.now, 1, 0).events[0].key.name)
 }
+
+// The documented cost of a failing key depends on this limit.
+func TestNext_StopsOtherKeysWhenListHas64KiB(t *testing.T) {
+	f := newFeeder(2)
+	f.feed("down")
+	failed := f.Next(f.now, 1, 0)
+	f.CountFailure(failed, errBroken, f.now)
+	f.End(failed)
+
+	// Every second event waits for that key, so each of the others adds a range.
+	for range 30_000 {
+		f.feed("up")
+		f.feed("down")
+		if c := f.Next(f.now, 1, 0); c != nil {
+			f.Succeeded(c)
+		}
+	}
+
+	_, list := f.Checkpoint()
+	require.GreaterOrEqual(t, len(list), 64<<10)
+	require.LessOrEqual(t, len(list), 64<<10+measureAfter)
+}
