@@ -116,7 +116,7 @@ check: lint vulnerabilities build-others ## Run the static checks
 ci: check test-race test-integration test-simulation test-servers test-deploy ## Run what CI runs after `go test ./...` (about 45 min on two slow cores)
 
 .PHONY: cluster
-cluster: ## Test deploy/ in a real Kubernetes (10 min); needs root on Debian. IPV6=1 uses only IPv6. With NEWEST=1 or without micromamba, Kubernetes is built from source (an hour)
+cluster: ## Test deploy/ in a real Kubernetes (10 min, up to 45 the first time); needs root on Debian. IPV6=1 uses only IPv6. With NEWEST=1 or without micromamba, Kubernetes is built from source (an hour)
 	integration/cluster/up.sh go test -tags integration -count 1 -v -timeout 1h ./integration/cluster
 
 # A larger heap saves the compiler and the linters a lot of garbage collection.
