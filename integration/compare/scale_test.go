@@ -49,7 +49,24 @@ func benchScale(t *testing.T, m mode) figures {
 		all["kill"] = alone(g.killMember(kill, members))
 	})
 
+	t.Run("head start", func(t *testing.T) {
+		a := newApart(t)
+		g := newGroup(t, a.store, a.endpoints, groupOf("scale"), partitions, usualTTL)
+		defer g.end()
+
+		all["head start"] = alone(seconds(func() {
+			g.add(1)
+			g.awaitBalance(1)
+			g.add(members - 1)
+			g.awaitBalance(members)
+		}))
+	})
+
+	// On two slow cores, the full group can lose one short lease after another for minutes. See decision 109.
 	t.Run("short TTL", func(t *testing.T) {
+		partitions := partitions / 4
+		members := members / 4
+
 		a := newApart(t)
 		g := newGroup(t, a.store, a.endpoints, groupOf("scale"), partitions, shortTTL)
 		defer g.end()
@@ -66,8 +83,11 @@ func benchScale(t *testing.T, m mode) figures {
 func (g *group) startWithProcess(members int) (took float64, kill func()) {
 	g.t.Helper()
 	began := time.Now()
-	kill = g.addProcess()
+
+	// If the process came first, it would sometimes claim all partitions while the others are still connecting.
 	g.add(members - 1)
+	kill = g.addProcess()
+
 	g.awaitBalance(members)
 	return time.Since(began).Seconds(), kill
 }
