@@ -145,3 +145,29 @@ func TestAddPartitions_PreservesCorruptList(t *testing.T) {
 	require.Equal(t, key, stored.Key)
 	require.Equal(t, before, recordAt(t, client, key))
 }
+
+func TestOtherPartitions_OmitsKnownOnes(t *testing.T) {
+	found := &mvccpb.KeyValue{Value: EncodePartitions([]string{"a", "b", "c"})}
+
+	others, err := otherPartitions(found, []string{"b", "d", "e"})
+	require.NoError(t, err)
+	require.Equal(t, []string{"a", "c"}, others)
+}
+
+// Every member of a large group pays this cost before it can join.
+func TestOtherPartitions_DoesNotDecodeKnownList(t *testing.T) {
+	known := make([]string, 10_000)
+	for i := range known {
+		known[i] = fmt.Sprintf("%04d", i)
+	}
+
+	found := &mvccpb.KeyValue{Value: EncodePartitions(known)}
+	allocations := testing.AllocsPerRun(10, func() {
+		others, err := otherPartitions(found, known)
+		require.NoError(t, err)
+		require.Empty(t, others)
+	})
+
+	// Decoding allocates each id.
+	require.Less(t, int(allocations), len(known)/10)
+}
