@@ -320,6 +320,71 @@ func TestFailingKey_OthersGetShareOfAbandonedPartition(t *testing.T) {
 	})
 }
 
+// Hung calls keep their partitions' events in memory, until no room is left. The last partition must go on, and read
+// ahead again when they return.
+func TestFailingKey_OthersContinueWhenHungCallsReturn(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// Event 1000 is the only one of a failing key.
+		s := backlog(1100, func(e *event) {
+			e.Key = "up"
+			if e.Value == 1000 {
+				e.Key = "down"
+			}
+		})
+		s.ids = []string{"0", "1", "2", "3", "4", "5", "6"}
+
+		// The last partition has no events for the first ten minutes.
+		open := s.open
+		arrival := time.Now().Add(10 * time.Minute)
+		s.open = func(ctx context.Context, id string, after tenure.Position) (reader, error) {
+			read, err := open(ctx, id, after)
+			return func(ctx context.Context, limit int) (page, error) {
+				if id == "6" {
+					time.Sleep(time.Until(arrival))
+				}
+
+				return read(ctx, limit)
+			}, err
+		}
+
+		hung, release := context.WithCancel(t.Context())
+		defer release()
+
+		var before, after atomic.Int64
+		h := consumer.Each(func(_ context.Context, e event) error {
+			switch {
+			case e.Partition.ID != "6":
+				<-hung.Done()
+			case e.Value < 1000:
+				before.Add(1)
+			case e.Value == 1000:
+				return tenure.RetryAfter(time.Hour, errBroken)
+			default:
+				after.Add(1)
+			}
+
+			return nil
+		})
+
+		// An operator pauses the partitions that hang, one by one. Each has filled a larger share than the one before.
+		w.start(s, h, options{Concurrency: 4, BufferBytes: 200 << 10})
+		for id := range 6 {
+			pass(time.Minute)
+			require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, groups.Control{}, strconv.Itoa(id)))
+		}
+
+		// The last partition reads one event at a time, up to the one that fails.
+		pass(20 * time.Minute)
+		require.EqualValues(t, 1000, before.Load())
+		require.Zero(t, after.Load())
+
+		// The calls return, which frees their memory.
+		release()
+		pass(time.Minute)
+		require.EqualValues(t, 99, after.Load())
+	})
+}
+
 // The sequence numbers are timestamps in nanoseconds, so each range of the list is long.
 func TestFailingKey_LargeBatchesDoNotOverflowList(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
