@@ -333,14 +333,16 @@ func TestFailingKey_OthersContinueWhenHungCallsReturn(t *testing.T) {
 		})
 		s.ids = []string{"0", "1", "2", "3", "4", "5", "6"}
 
-		// The last partition has no events for the first ten minutes.
+		// The last partition has no events yet.
+		arrived, arrive := context.WithCancel(t.Context())
+		defer arrive()
+
 		open := s.open
-		arrival := time.Now().Add(10 * time.Minute)
 		s.open = func(ctx context.Context, id string, after tenure.Position) (reader, error) {
 			read, err := open(ctx, id, after)
 			return func(ctx context.Context, limit int) (page, error) {
 				if id == "6" {
-					time.Sleep(time.Until(arrival))
+					<-arrived.Done()
 				}
 
 				return read(ctx, limit)
@@ -373,8 +375,10 @@ func TestFailingKey_OthersContinueWhenHungCallsReturn(t *testing.T) {
 			require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, groups.Control{}, strconv.Itoa(id)))
 		}
 
-		// The last partition reads one event at a time, up to the one that fails.
-		pass(20 * time.Minute)
+		// The last partition's events arrive. It reads one at a time, up to the one that fails.
+		pass(time.Minute)
+		arrive()
+		pass(time.Minute)
 		require.EqualValues(t, 1000, before.Load())
 		require.Zero(t, after.Load())
 
