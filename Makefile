@@ -60,12 +60,21 @@ test: ## Run the tests that need only Go (a few minutes)
 # "make lint" runs go vet. The test cache does not notice changes to programs that tests build, hence -count 1.
 INTEGRATION_TEST := $(GO_TEST) -tags integration -vet=off -count 1 -timeout 20m
 
+# With the race detector, the runtime of Go 1.26.8 occasionally crashes in tests that use virtual time (decision 41). The
+# go command downloads this version instead.
+RACE_TOOLCHAIN := go1.27.5
+
+# Tests build some programs without the race detector. This gives them the installed Go again, which has already
+# compiled the packages for the other targets.
+WITH_INSTALLED_GO = -exec "env -u GOROOT 'GOTOOLCHAIN=$$GOTOOLCHAIN' 'PATH=$$PATH'"
+
 # The race detector would only slow down docs, plan and schedule, which compute for seconds and start no goroutines.
 # The examples and the test tools are left out to save time.
 .PHONY: test-race
 test-race: export GORACE := atexit_sleep_ms=100
 test-race: ## Run the short tests under the race detector; needs a C compiler and the programs of test-integration
-	$(INTEGRATION_TEST) -race -short $$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$|/(examples|integration|testkit)/')
+	GOTOOLCHAIN=$(RACE_TOOLCHAIN) $(INTEGRATION_TEST) -race -short $(WITH_INSTALLED_GO) \
+		$$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$|/(examples|integration|testkit)/')
 
 # The packages in which the tag makes a difference. "make test" has already run all tests of the others.
 TAGGED = $(call packages,^//go:build .*integration|testkit\.(Integration|SkipUnlessIntegration|Trials))
