@@ -325,7 +325,10 @@ func TestEventHubs_StopsWhenDisconnectedFromEtcd(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
-	a := s.join("a", program{endpoints: []string{"http://" + proxy.Addr()}})
+	a := s.join("a", program{
+		endpoints: []string{"http://" + proxy.Addr()},
+		options:   consumer.Options{Options: balancer.Options{LeaseTTL: expiringTTL}},
+	})
 	s.awaitShares(map[string]int{"a": 4})
 	b := s.join("b", program{})
 	s.awaitShares(map[string]int{"a": 2, "b": 2})

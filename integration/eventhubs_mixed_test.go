@@ -135,7 +135,7 @@ func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsu
 	}
 
 	store, err := etcdstore.NewCheckpointStore(s.t.Context(), etcdtest.NewClient(s.t, endpoints),
-		&etcdstore.CheckpointStoreOptions{LeaseTTL: memberTTL})
+		&etcdstore.CheckpointStoreOptions{LeaseTTL: expiringTTL})
 	require.NoError(s.t, err)
 
 	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), sdkadapter.New(store),
