@@ -91,6 +91,9 @@ func (r *reader) ownerLevel() *int64 {
 func (l *link) receive(ctx context.Context, limit int) ([]*azeventhubs.ReceivedEventData, error) {
 	// Wait for one event. The SDK attaches the link during this call. It must not be interrupted while it does, so the
 	// calls with a canceled or short context come only after an event has shown that the link is attached.
+	//
+	// If the link is detached during one of those calls, they can still interrupt the SDK (2.0.2) as it reattaches. The
+	// simulated hub may then close the connection, so that all links reconnect. That neither repeats nor skips events.
 	events, err := l.awaitEvent(ctx)
 	if err != nil {
 		return nil, l.reader.stream.client.Renew(ctx, l.sdk, l.operation, err)

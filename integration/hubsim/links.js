@@ -86,12 +86,13 @@ export class Endpoint {
     for (const event of ['sender_error', 'receiver_error', 'session_error', 'connection_error']) {
       container.on(event, () => {});
     }
-    for (const event of ['error', 'protocol_error']) {
-      container.on(event, (error) => {
-        // The Python client detaches links after it has ended their session.
-        if (!/^detach received on invalid channel/.test(error?.message)) console.error(error?.stack ?? error);
-      });
-    }
+    container.on('error', (error) => console.error(error?.stack ?? error));
+
+    // rhea closes the connection after a protocol error. The client has caused it, so our stack would say nothing.
+    container.on('protocol_error', ({ message }) => {
+      // The Python client detaches links after it has ended their session.
+      if (!/^detach received on invalid channel/.test(message)) console.error(`closed a connection: ${message}`);
+    });
   }
 
   // Attaches a link on which the client sends requests or events.
