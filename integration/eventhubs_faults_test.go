@@ -293,7 +293,7 @@ func TestEventHubs_StreamInPlainHandler(t *testing.T) {
 			return nil
 		}
 		member, err := balancer.New(etcdtest.NewClient(t, s.etcd), stream.Group(), stream.Partitions, count,
-			&balancer.Options{OwnerID: name})
+			&balancer.Options{OwnerID: name, LeaseTTL: lastingTTL})
 		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)

@@ -80,7 +80,7 @@ func TestProcessor_LateCheckpointsAreRejected(t *testing.T) {
 
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	link := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
-	x := s.startProcessor("x", "http://"+link.Addr())
+	x := s.startProcessorWith("x", []string{"http://" + link.Addr()}, expiringTTL)
 	y := s.startProcessor("y")
 	s.awaitOwners(map[string]int{"x": 2, "y": 2})
 
@@ -127,15 +127,18 @@ func TestProcessor_JoinsConsumers(t *testing.T) {
 }
 
 // startProcessor starts a Processor of the SDK that uses the same records, with the loop of a typical program.
-func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsumer {
+func (s *hubTest) startProcessor(name string) *runningConsumer {
 	s.t.Helper()
 
-	if len(endpoints) == 0 {
-		endpoints = s.etcd
-	}
+	return s.startProcessorWith(name, s.etcd, lastingTTL)
+}
+
+// startProcessorWith is startProcessor with these endpoints of etcd and this lease TTL.
+func (s *hubTest) startProcessorWith(name string, endpoints []string, leaseTTL time.Duration) *runningConsumer {
+	s.t.Helper()
 
 	store, err := etcdstore.NewCheckpointStore(s.t.Context(), etcdtest.NewClient(s.t, endpoints),
-		&etcdstore.CheckpointStoreOptions{LeaseTTL: expiringTTL})
+		&etcdstore.CheckpointStoreOptions{LeaseTTL: leaseTTL})
 	require.NoError(s.t, err)
 
 	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), sdkadapter.New(store),
