@@ -92,8 +92,9 @@ func (l *link) receive(ctx context.Context, limit int) ([]*azeventhubs.ReceivedE
 	// Wait for one event. The SDK attaches the link during this call. It must not be interrupted while it does, so the
 	// calls with a canceled or short context come only after an event has shown that the link is attached.
 	//
-	// If the link is detached during one of those calls, they can still interrupt the SDK (2.0.2) as it reattaches. The
+	// If the link is detached during one of those calls, the SDK (2.0.2) can still be interrupted as it reattaches. The
 	// simulated hub may then close the connection, so that all links reconnect. That neither repeats nor skips events.
+	// We do not know whether Azure does the same.
 	events, err := l.awaitEvent(ctx)
 	if err != nil {
 		return nil, l.reader.stream.client.Renew(ctx, l.sdk, l.operation, err)
