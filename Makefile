@@ -66,13 +66,13 @@ RACE_TOOLCHAIN := go1.27.5
 
 # Tests build some programs without the race detector. This gives them the installed Go again, which has already
 # compiled the packages for the other targets.
-WITH_INSTALLED_GO = -exec "env -u GOROOT 'GOTOOLCHAIN=$$GOTOOLCHAIN' 'PATH=$$PATH'"
+WITH_INSTALLED_GO = -exec "env -u GOROOT GOTOOLCHAIN=$$GOTOOLCHAIN \"PATH=$$PATH\""
 
 # The race detector would only slow down docs, plan and schedule, which compute for seconds and start no goroutines.
 # The examples and the test tools are left out to save time.
 .PHONY: test-race
 test-race: export GORACE := atexit_sleep_ms=100
-test-race: ## Run the short tests under the race detector; needs a C compiler and the programs of test-integration
+test-race: ## Run the short tests under the race detector; downloads Go 1.27, and needs a C compiler and the programs of test-integration
 	GOTOOLCHAIN=$(RACE_TOOLCHAIN) $(INTEGRATION_TEST) -race -short $(WITH_INSTALLED_GO) \
 		$$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$|/(examples|integration|testkit)/')
 
