@@ -80,7 +80,11 @@ func TestProcessor_LateCheckpointsAreRejected(t *testing.T) {
 
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	link := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
+
+	// x starts first, so that y never touches the two readers that x keeps. If they started together, y could open
+	// partitions that x has already stolen. That disconnects the readers of x, which then have no checkpoint to write.
 	x := s.startProcessorWith("x", []string{"http://" + link.Addr()}, expiringTTL)
+	s.awaitOwners(map[string]int{"x": 4})
 	y := s.startProcessor("y")
 	s.awaitOwners(map[string]int{"x": 2, "y": 2})
 
