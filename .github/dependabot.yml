@@ -1,21 +1,29 @@
 version: 2
 updates:
-  # After an update of the root module, the others may need "go mod tidy".
-  # The modules in integration/servers pin old servers on purpose.
+  # Each version in the root module is a minimum for all programs that import Tenure, so only etcd's are updated, and
+  # others follow etcd. Afterwards, the other modules may need "go mod tidy".
   - package-ecosystem: gomod
-    directories: [/, /examples/kafka, /integration/compare, /integration/deploy, /integration/typecheck]
+    directory: /
+    # By GitHub's documentation, an entry with a target branch does not apply to security updates. Without it, "allow"
+    # would limit those to etcd too.
+    target-branch: main
     schedule:
       interval: weekly
+    allow:
+      - dependency-name: "go.etcd.io/*"
     groups:
       etcd:
         patterns: ["go.etcd.io/*"]
-      others:
+
+  # No program imports these. The modules in integration/servers pin old servers on purpose.
+  - package-ecosystem: gomod
+    directories: [/examples/kafka, /integration/compare, /integration/deploy, /integration/typecheck]
+    schedule:
+      interval: weekly
+    groups:
+      all:
         patterns: ["*"]
         update-types: [minor, patch]
-    ignore:
-      # Releases after 1.8.0 link Apache Arrow into the command. TestLinkage_CommandExcludesArrow checks that it stays out.
-      - dependency-name: github.com/Azure/azure-sdk-for-go/sdk/storage/azblob
-        versions: [">1.8.0"]
 
   - package-ecosystem: npm
     directories: [/integration/hubsim, /integration/gateway/testdata/javascript, /integration/blobs/clients]
