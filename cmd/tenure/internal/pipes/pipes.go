@@ -18,7 +18,8 @@ func Control(file syscall.Conn, f func(fd int)) {
 // IsClosed reports whether all processes have closed the other end of a pipe.
 func IsClosed(end syscall.Conn) (closed bool) {
 	Control(end, func(fd int) {
-		poll := []unix.PollFd{{Fd: int32(fd)}} //nolint:gosec // Descriptors are small numbers.
+		// Linux reports a hang-up whether or not it is requested. macOS ignores a descriptor without requested events.
+		poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLHUP}} //nolint:gosec // Descriptors are small numbers.
 		_, err := unix.Poll(poll, 0)
 		closed = err == nil && poll[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0
 	})
