@@ -22,7 +22,8 @@ echo "The CA's key is in $ca. Keep it private." >&2
 grep -qsx ca.key .gitignore || printf '\nca.key\n' >> .gitignore
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
-new="-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
+# The openssl of macOS is LibreSSL 3.3. By default it spells out a curve's parameters, and signs with SHA-1. Go rejects both.
+new="-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -pkeyopt ec_param_enc:named_curve -sha256 -nodes"
 [ -e ca.crt ] || openssl req -x509 $new -keyout ca.key -out ca.crt -subj "/CN=etcd CA" -days 3650
 for name; do
 	usage=clientAuth names= secret=$name-etcd-tls
@@ -37,7 +38,7 @@ for name; do
 		[ -z "$names" ] || echo "subjectAltName=$names"
 	} > "$work/extensions"
 	openssl req $new -keyout "$work/tls.key" -subj "/CN=$name" |
-		openssl x509 -req -CA ca.crt -CAkey ca.key -set_serial "0x$(openssl rand -hex 16)" -days 365 \
+		openssl x509 -req -sha256 -CA ca.crt -CAkey ca.key -set_serial "0x$(openssl rand -hex 16)" -days 365 \
 			-extfile "$work/extensions" -out "$work/tls.crt"
 	printf -- '---\napiVersion: v1\nkind: Secret\nmetadata:\n  name: %s\ndata:\n' "$secret"
 	for file in ca.crt "$work/tls.crt" "$work/tls.key"; do

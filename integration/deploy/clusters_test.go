@@ -222,7 +222,7 @@ func TestManifests_AcceptedByClusters(t *testing.T) {
 		require.NotNil(t, values)
 		file := filepath.Join(t.TempDir(), "values.yaml")
 		require.NoError(t, os.WriteFile(file, values[1], 0o600))
-		edit := regexp.MustCompile(`(?m)^sed -i ('.*') deploy/kubernetes/\*\.yaml$`).FindSubmatch(readme)
+		edit := regexp.MustCompile(`(?m)^sed -i\.orig ('.*') deploy/kubernetes/\*\.yaml$`).FindSubmatch(readme)
 		require.NotNil(t, edit)
 		edited, err := testkit.Command("sh", "-c", "sed -s "+string(edit[1])+" ../../deploy/kubernetes/[!k]*.yaml").Output()
 		require.NoError(t, err)
