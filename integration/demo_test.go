@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -20,7 +21,12 @@ func TestDemo_StartsFleetAndStopsOnInterrupt(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
 
+	// The user's TMPDIR leaves no room for the path of etcd's socket.
+	temporary := filepath.Join(t.TempDir(), strings.Repeat("long", 20))
+	require.NoError(t, os.Mkdir(temporary, 0o700))
+
 	demo := testkit.CommandContext(ctx, binary, "demo")
+	demo.Env = append(os.Environ(), "TMPDIR="+temporary)
 	demo.Stderr = t.Output()
 	stdout, err := demo.StdoutPipe()
 	require.NoError(t, err)

@@ -76,7 +76,7 @@ const nextSteps = `
 // early. By the time it returns, its processes and its etcd have stopped. Run removes its temporary directory, unless
 // something failed, in which case the error names the directory.
 func Run(ctx context.Context, config Config) error {
-	dir, err := os.MkdirTemp("", "tenure-demo-")
+	dir, err := devetcd.MkdirTemp("tenure-demo-")
 	if err != nil {
 		return fmt.Errorf("create a directory for logs: %w", err)
 	}

@@ -26,6 +26,19 @@ func Exists(dir string) bool {
 // maxSocketPath is the maximum length of a socket's path on macOS. Linux allows 4 bytes more.
 const maxSocketPath = 103
 
+// MkdirTemp creates a private temporary directory whose path is short enough for a socket named "socket". It is in
+// TMPDIR if that leaves room, and otherwise in /tmp.
+func MkdirTemp(prefix string) (string, error) {
+	const longestSuffix = "4294967295" // of os.MkdirTemp
+
+	parent := os.TempDir()
+	if longest := folder(filepath.Join(parent, prefix+longestSuffix)); len(longest.socket()) > maxSocketPath {
+		parent = "/tmp"
+	}
+
+	return os.MkdirTemp(parent, prefix) //nolint:wrapcheck // The error names the operation and the path.
+}
+
 // writableByOthers masks the group and world write permissions.
 const writableByOthers = 0o022
 
