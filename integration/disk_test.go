@@ -1,8 +1,16 @@
 package integration_test
 
 import (
+	"os"
+
 	"github.com/tenure-go/tenure/integration/internal/build"
 )
+
+const slowDisks = "disks are slow"
+
+// canSlowDisks reports whether etcd is built with slowDiskEdits. They change a package that nearly all others import, so
+// etcd and Tenure are compiled once more. Only "make chaos" takes that time.
+func canSlowDisks() bool { return os.Getenv("TENURE_CHAOS") != "" }
 
 // slowDiskEdits makes etcd wait before each WAL sync. The file "slow" in the etcd node's directory holds the duration.
 func slowDiskEdits() []build.Edit {

@@ -47,8 +47,8 @@ func tenureBinary(t *testing.T) string {
 }
 
 // memberBinary returns the path of a program that runs members of a group and etcd nodes. By default that is the test
-// binary. With -tags integration it is built separately, with an etcd whose disk can be slowed down, and without the
-// race detector, so that time limits are meaningful.
+// binary. With -tags integration it is built separately, without the race detector, so that time limits are
+// meaningful.
 func memberBinary(t *testing.T) string {
 	t.Helper()
 	skipIfShort(t)
@@ -61,7 +61,11 @@ func memberBinary(t *testing.T) string {
 }
 
 var buildMember = sync.OnceValues(func() (string, error) {
-	return build.Command("integration/internal/member/testprocess", slowDiskEdits()...)
+	var edits []build.Edit
+	if canSlowDisks() {
+		edits = slowDiskEdits()
+	}
+	return build.Command("integration/internal/member/testprocess", edits...)
 })
 
 func binaryOf(t *testing.T, build func() (string, error)) string {
