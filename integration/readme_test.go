@@ -3,20 +3,16 @@
 package integration_test
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit"
@@ -40,9 +36,13 @@ func TestReadmeCommands(t *testing.T) {
 	for _, block := range shellExample.FindAllStringSubmatch(string(page), -1) {
 		script := block[1]
 		if script == "go test ./...\n" {
-			ci, err := os.ReadFile("../.ci/run")
+			ci, err := os.ReadFile("../.ci/steps")
 			require.NoError(t, err)
 			require.Contains(t, string(ci), " "+script, "CI runs the README's test command")
+			continue
+		}
+		if strings.HasPrefix(script, "go mod edit") {
+			t.Run("import", func(t *testing.T) { importLibraries(t, script) })
 			continue
 		}
 		words := strings.Fields(script)
@@ -58,15 +58,32 @@ func TestReadmeCommands(t *testing.T) {
 	require.Empty(t, want, "the README no longer has these examples")
 }
 
+// importLibraries runs a script in a new module beside the repository, and checks that the README's program then finds
+// all of its packages.
+func importLibraries(t *testing.T, script string) {
+	t.Helper()
+	skipIfShort(t)
+
+	root, err := filepath.Abs("..")
+	require.NoError(t, err)
+	projects := t.TempDir()
+	require.NoError(t, os.Symlink(root, filepath.Join(projects, "tenure")))
+
+	const before = "mkdir orders; cd orders; go mod init example.com/orders\n"
+	const after = "cp ../tenure/examples/fencing/main.go .; go mod tidy; go list -deps"
+	shell := testkit.CommandContext(t.Context(), "sh", "-ec", before+script+after)
+	shell.Dir = projects
+
+	printed, err := shell.CombinedOutput()
+	require.NoError(t, err, "%s", printed)
+	require.Contains(t, string(printed), "\ngo.etcd.io/etcd/client/v3\n")
+}
+
 // runShell runs a script in the repository's root until it has printed some texts, and then stops it. It sends SIGTERM,
 // because a shell starts background jobs with SIGINT ignored.
 func runShell(t *testing.T, script string, texts []string) {
 	t.Helper()
-	folder, dev := t.TempDir(), t.TempDir()
-	t.Cleanup(func() { // The folder can be deleted once its etcd has exited.
-		_, err := flock.New(filepath.Join(dev, "server")).TryLockContext(context.Background(), 20*time.Millisecond)
-		require.NoError(t, err)
-	})
+	folder, dev := t.TempDir(), testkit.DevDir(t)
 	require.NoError(t, os.Symlink(tenureBinary(t), filepath.Join(folder, "tenure")))
 	env := append(os.Environ(), "PATH="+folder+":"+os.Getenv("PATH"), "TENURE_DEV_DIR="+dev)
 	if before, after, found := strings.Cut(script, "tenure dev &"); found { // The developer may have an etcd on port 2379.
@@ -85,36 +102,13 @@ func runShell(t *testing.T, script string, texts []string) {
 	shell.Env = env
 	shell.ExtraFiles = []*os.File{lifeline}
 	shell.SysProcAttr.Setpgid = true
-	var printed lockedBuffer
+	var printed testkit.Output
 	shell.Stdout, shell.Stderr = &printed, &printed
 	require.NoError(t, shell.Start())
 	t.Cleanup(func() { _ = syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }) // It has usually ended.
-	require.Eventually(t, func() bool {
-		for _, text := range texts {
-			if !strings.Contains(printed.String(), text) {
-				return false
-			}
-		}
-		return true
-	}, 5*time.Minute, 20*time.Millisecond, "%s", &printed) // Some scripts compile first.
+	for _, text := range texts {
+		printed.Await(t, text, 1, 5*time.Minute) // Some scripts compile first.
+	}
 	_ = syscall.Kill(-shell.Process.Pid, syscall.SIGTERM)
 	_ = shell.Wait() // The shell may have been interrupted itself.
-}
-
-// lockedBuffer can be read while a process writes to it.
-type lockedBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(text []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(text)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
 }

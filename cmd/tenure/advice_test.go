@@ -226,7 +226,7 @@ func changeCases() map[string]func(*situation) {
 				return len(text), nil
 			})
 
-			var stderr syncBuffer
+			var stderr testkit.Output
 			run([]string{"group", "delete", "orders/billing", "--endpoints", s.fleet.endpoints}, join, &stderr,
 				func(string) (string, bool) { return "", false })
 
@@ -496,7 +496,7 @@ func TestAdvice_RepeatsConnectionFlags(t *testing.T) {
 
 	// This user may read only its own prefix.
 	own := append(s.flags("stranger"), "--endpoints", s.endpoints, "--password-file", file, "--prefix", "/tenure/v2")
-	dev := []string{"--dev", "--dev-dir", devFolder(t)}
+	dev := []string{"--dev", "--dev-dir", testkit.DevDir(t)}
 
 	for _, flags := range [][]string{own, dev} {
 		r := command(t, map[string]string{"TENURE_DEV_LINGER": "0s"}, append([]string{"group", "show", "a/"}, flags...)...)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // fullPipe returns the write end of a full pipe that is never read.
@@ -97,16 +99,25 @@ func TestConsume_ExitsWithBlockedOutput(t *testing.T) {
 func TestDev_ExitsWithBlockedOutput(t *testing.T) {
 	t.Parallel()
 	address := etcdtest.FreeAddress(t)
-	dev := testkit.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", devFolder(t), "--dev-linger", "1s")
+	dev := testkit.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", testkit.DevDir(t), "--dev-linger", "1s")
 	dev.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
 	dev.Stdout = fullPipe(t)
+	dev.Stderr = new(testkit.Output)
 	require.NoError(t, dev.Start())
 	t.Cleanup(func() { _ = dev.Process.Kill() }) // It may have ended.
-	_, err := etcdtest.NewClient(t, []string{"http://" + address}).Get(t.Context(), "key")
-	require.NoError(t, err)
-	require.NoError(t, dev.Process.Signal(syscall.SIGTERM))
+
+	// A request waits until etcd is up, so we cancel it if the command fails to start.
+	running, cancel := context.WithCancel(harness.Context(t))
 	ended := make(chan error, 1)
-	go func() { ended <- dev.Wait() }()
+	go func() {
+		defer cancel()
+		ended <- dev.Wait()
+	}()
+
+	_, err := etcdtest.NewClient(t, []string{"http://" + address}).Get(running, "key")
+	require.NoError(t, err, "the log: %s", dev.Stderr)
+
+	require.NoError(t, dev.Process.Signal(syscall.SIGTERM))
 	select {
 	case err := <-ended:
 		require.NoError(t, err)

@@ -114,7 +114,7 @@ func TestCheckpointReset_ReplaysIdlePartition(t *testing.T) {
 	f := newFleet(t, 1)
 	r := f.run("--owner-id", "a", "--ttl", longTTL.String(), "--", "sh", "-c", `
 		n=${TENURE_WORKER_SEQUENCE_NUMBER:-0}
-		echo "$TENURE_WORKER_FENCE $n 0" >>"$BEATS/$TENURE_WORKER_PARTITION"
+		echo "$TENURE_WORKER_FENCE $n" >>"$BEATS/$TENURE_WORKER_PARTITION"
 		[ "$n" -gt 0 ] || echo '{"sequence_number":9}' >&3
 		exec sleep 600`)
 	fences := f.awaitBeats(nil)

@@ -260,7 +260,7 @@ func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
 
 // commandTo runs a command line with the given standard output.
 func (s *seen) commandTo(stdout io.Writer, line string) result {
-	var stderr syncBuffer
+	var stderr testkit.Output
 	status := run(append(strings.Fields(line), "--endpoints", s.endpoints), stdout, &stderr,
 		func(string) (string, bool) { return "", false })
 

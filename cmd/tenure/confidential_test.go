@@ -92,7 +92,7 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 	s.requireConfidential("offset", "state", `"checkpoint":{`)
 	s.requireConfidential("job", "state", `"state":"failed"`)
 	s.requireConfidential("job", "moves", "failed permanently")
-	for name, log := range map[string]*syncBuffer{"source": sourceLog, "lag": lagLog} {
+	for name, log := range map[string]*testkit.Output{"source": sourceLog, "lag": lagLog} {
 		s.await(name+" is logged", func() bool { return strings.Contains(log.String(), marker) })
 		s.crawl(name, "state", `"partition":"0"`)
 	}
@@ -154,8 +154,8 @@ func (s *survey) runWorkers(name string, args ...string) {
 // join starts a member with a Go handler, as "tenure consume" does, and returns its log. source and options may be nil.
 func (s *survey) join(
 	name string, source balancer.Source, options *balancer.Options, handler balancer.Handler,
-) *syncBuffer {
-	t, log := s.t, new(syncBuffer)
+) *testkit.Output {
+	t, log := s.t, new(testkit.Output)
 	t.Helper()
 	if source == nil {
 		source = func(context.Context) ([]string, error) { return []string{"0"}, nil }

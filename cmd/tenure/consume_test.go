@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
@@ -88,7 +87,7 @@ func TestConsume_RejectsUnreadableDirectory(t *testing.T) {
 // success.
 func TestConsume_FilesWithDev(t *testing.T) {
 	t.Parallel()
-	dev, dir := t.TempDir(), t.TempDir()
+	dev, dir := testkit.DevDir(t), t.TempDir()
 	write := func(name, text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
@@ -119,14 +118,12 @@ func TestConsume_FilesWithDev(t *testing.T) {
 	}, consumed(2))
 	write("a", "one\r\n\xff\nthree\n")
 	require.Equal(t, []string{`{"partition":"a","sequence_number":2,"offset":"13","body":"three"}` + "\n"}, consumed(1))
-	_, err := flock.New(filepath.Join(dev, "server")).TryLockContext(t.Context(), 20*time.Millisecond)
-	require.NoError(t, err, "etcd must end before the test deletes its folder")
 }
 
 // The --dev etcd outlives the command. It must not keep the command's inherited descriptors open, such as a pipe.
 func TestDev_EtcdInheritsNoDescriptors(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testkit.DevDir(t)
 	reader, writer, err := os.Pipe()
 	require.NoError(t, err)
 	process := testkit.Command(os.Args[0], "group", "list", "--dev", "--dev-dir", dir, "--dev-linger", "3s")
@@ -139,9 +136,8 @@ func TestDev_EtcdInheritsNoDescriptors(t *testing.T) {
 	server := flock.New(filepath.Join(dir, "server"))
 	ended, err := server.TryLock()
 	require.NoError(t, err)
+	require.NoError(t, server.Unlock())
 	require.False(t, ended, "etcd still runs")
-	_, err = server.TryLockContext(t.Context(), 20*time.Millisecond)
-	require.NoError(t, err)
 }
 
 // The command does not join a group in which the records show another program, and writes nothing.

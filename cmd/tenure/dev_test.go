@@ -7,46 +7,32 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// devFolder returns a folder for --dev-dir. The test deletes it only after its etcd has exited.
-func devFolder(t *testing.T) string {
-	t.Helper()
-	folder := t.TempDir()
-	t.Cleanup(func() {
-		_, err := flock.New(filepath.Join(folder, "server")).TryLockContext(context.Background(), 20*time.Millisecond)
-		require.NoError(t, err)
-	})
-	return folder
-}
-
 // startDev starts "tenure dev", and returns when its etcd is ready.
-func startDev(t *testing.T, address, folder string) (dev *exec.Cmd, output *syncBuffer) {
+func startDev(t *testing.T, address, folder string) (dev *exec.Cmd, output *testkit.Output) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
 	dev = testkit.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", folder, "--dev-linger", "1s")
 	dev.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
-	output = &syncBuffer{}
+	output = &testkit.Output{}
 	dev.Stdout, dev.Stderr = output, output
 	require.NoError(t, dev.Start())
 	t.Cleanup(func() { // The test may have ended it.
 		_ = dev.Process.Kill()
 		_ = dev.Wait()
 	})
-	require.Eventually(t, func() bool { return strings.Contains(output.String(), "export TENURE_ENDPOINTS="+address) },
-		time.Minute, 10*time.Millisecond)
+	output.Await(t, "export TENURE_ENDPOINTS="+address, 1, time.Minute)
 	return dev, output
 }
 
@@ -54,7 +40,7 @@ func startDev(t *testing.T, address, folder string) (dev *exec.Cmd, output *sync
 // keeps the data.
 func TestDev(t *testing.T) {
 	t.Parallel()
-	address, folder := etcdtest.FreeAddress(t), devFolder(t)
+	address, folder := etcdtest.FreeAddress(t), testkit.DevDir(t)
 	for round := range 2 {
 		dev, output := startDev(t, address, folder)
 		client := etcdtest.NewClient(t, []string{"http://" + address})
@@ -76,7 +62,7 @@ func TestDev(t *testing.T) {
 // port serves only gRPC. etcd's HTTP endpoints, such as its metrics, are served only on a socket that this user owns.
 func TestDev_PortServesOnlyGRPC(t *testing.T) {
 	t.Parallel()
-	address, folder := etcdtest.FreeAddress(t), devFolder(t)
+	address, folder := etcdtest.FreeAddress(t), testkit.DevDir(t)
 	startDev(t, address, folder)
 	here := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(folder, "http"))

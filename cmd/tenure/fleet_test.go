@@ -2,7 +2,7 @@ package main
 
 import (
 	"bufio"
-	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -20,16 +20,20 @@ import (
 
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
-// beater is a worker that counts. It writes each number to its partition's file, with its fence and the time, and
-// checkpoints it. After SIGTERM it finishes the current number and exits.
+// beater is a worker that counts. It appends each number to its partition's file, with its fence, and checkpoints it.
+// After SIGTERM it finishes the current number and exits.
+//
+// POSIX's date has no fractions of a second, so a beater tells the time by modifying a file of its own.
 const beater = `
 trap 'draining=yes' TERM
 n=${TENURE_WORKER_SEQUENCE_NUMBER:-0}
 while [ -z "$draining" ]; do
 	n=$((n + 1))
-	echo "$TENURE_WORKER_FENCE $n $(date +%s%N)" >>"$BEATS/$TENURE_WORKER_PARTITION"
+	echo >>"$BEATS/$TENURE_WORKER_PARTITION.$TENURE_WORKER_FENCE"
+	echo "$TENURE_WORKER_FENCE $n" >>"$BEATS/$TENURE_WORKER_PARTITION"
 	echo "{\"sequence_number\":$n}" >&3
 	sleep "$BEAT"
 done`
@@ -38,13 +42,7 @@ done`
 var deafBeater = "trap '' TERM PIPE\n" + strings.Replace(beater, "trap 'draining=yes' TERM", "", 1)
 
 // beat is one line that a beater has written.
-type beat struct {
-	fence, n int64
-	at       time.Duration // on the clock of beatClock
-}
-
-// beatClock returns the time that a beater would write now.
-func beatClock() time.Duration { return time.Duration(time.Now().UnixNano()) }
+type beat struct{ fence, n int64 }
 
 // fleet starts processes of "tenure run" on one etcd, and reads what their workers write.
 type fleet struct {
@@ -54,6 +52,7 @@ type fleet struct {
 	pause     string // seconds between two beats
 	ids       []string
 	ttl       time.Duration // of the leases
+	runners   []*runner
 
 	// redirect changes the standard output or standard error of the commands that are started, unless it is nil.
 	redirect func(*exec.Cmd)
@@ -91,28 +90,11 @@ type runner struct {
 	t      *testing.T
 	pipe   io.Closer
 	stdout *bufio.Reader
-	stderr *syncBuffer
+	stderr *testkit.Output
 
 	// ended waits until the command has exited and its standard error is closed. The guard inherits that, so after a
 	// SIGKILL this also waits for the guard and its workers.
 	ended func() error
-}
-
-type syncBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *syncBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
 }
 
 // run starts "tenure run" with more arguments.
@@ -134,8 +116,12 @@ func (f *fleet) runScript(script string, flags ...string) *runner {
 func (f *fleet) start(args ...string) *runner {
 	f.t.Helper()
 
+	// A test that waits for a hung command's output or exit would hold up the whole package until its timeout.
+	lifetime, cancel := context.WithTimeout(context.Background(), 3*harness.Timeout)
+	f.t.Cleanup(cancel)
+
 	args = slices.Insert(args, 1, "--endpoints", f.endpoints, "--log-level", "debug")
-	r := &runner{Cmd: testkit.Command(os.Args[0], args...), t: f.t, stderr: &syncBuffer{}}
+	r := &runner{Cmd: testkit.CommandContext(lifetime, os.Args[0], args...), t: f.t, stderr: &testkit.Output{}}
 	r.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1", "BEATS="+f.beats, "BEAT="+f.pause, "GORACE=atexit_sleep_ms=0")
 
 	r.Stderr = r.stderr
@@ -149,6 +135,7 @@ func (f *fleet) start(args ...string) *runner {
 
 	require.NoError(f.t, r.Start())
 	r.ended = sync.OnceValue(r.Wait)
+	f.runners = append(f.runners, r)
 	f.t.Cleanup(func() {
 		_ = r.Process.Signal(syscall.SIGCONT)
 		_ = r.Process.Kill() // It may have ended.
@@ -199,8 +186,7 @@ func (r *runner) says(want string) {
 // logged waits until the log contains a text at least the given number of times.
 func (r *runner) logged(word string, times int) {
 	r.t.Helper()
-	require.Eventually(r.t, func() bool { return strings.Count(r.stderr.String(), word) >= times }, time.Minute,
-		10*time.Millisecond, "%q is logged %d times", word, times)
+	r.stderr.Await(r.t, word, times, harness.Timeout)
 }
 
 // read returns the beats of a partition, oldest first.
@@ -214,12 +200,10 @@ func (f *fleet) read(id string) (beats []beat) {
 
 	for line := range strings.Lines(string(text)) {
 		var b beat
-		var at int64
-		if _, err := fmt.Sscan(line, &b.fence, &b.n, &at); err != nil {
+		if _, err := fmt.Sscan(line, &b.fence, &b.n); err != nil {
 			f.t.Errorf("a beater wrote %q", line)
 			continue
 		}
-		b.at = time.Duration(at)
 		beats = append(beats, b)
 	}
 
@@ -231,7 +215,7 @@ func (f *fleet) awaitBeats(old map[string]int64) map[string]int64 {
 	f.t.Helper()
 
 	fences := make(map[string]int64)
-	require.Eventually(f.t, func() bool {
+	allBeat := func() bool {
 		for _, id := range f.ids {
 			beats := f.read(id)
 			if len(beats) == 0 || beats[len(beats)-1].fence == old[id] {
@@ -240,25 +224,33 @@ func (f *fleet) awaitBeats(old map[string]int64) map[string]int64 {
 			fences[id] = beats[len(beats)-1].fence
 		}
 		return true
-	}, time.Minute, 20*time.Millisecond, "every partition has a worker")
+	}
+
+	require.Eventually(f.t, func() bool { return allBeat() || f.hasExited() }, time.Minute, 20*time.Millisecond,
+		"every partition has a worker")
+	require.True(f.t, allBeat(), "all commands have exited before every partition had a worker")
 
 	return fences
 }
 
+// hasExited reports whether the fleet has started commands, and all of them have exited.
+func (f *fleet) hasExited() bool {
+	isRunning := func(r *runner) bool { return !r.stderr.HasEnded() }
+	return len(f.runners) > 0 && !slices.ContainsFunc(f.runners, isRunning)
+}
+
 // lastBeatUnder returns the time of the last beat of the workers with these fences.
-func (f *fleet) lastBeatUnder(fences map[string]int64) (last time.Duration) {
+func (f *fleet) lastBeatUnder(fences map[string]int64) time.Time {
 	f.t.Helper()
 
+	var times []time.Time
 	for id, fence := range fences {
-		for _, b := range f.read(id) {
-			if b.fence == fence {
-				last = max(last, b.at)
-			}
-		}
+		file, err := os.Stat(filepath.Join(f.beats, fmt.Sprintf("%s.%d", id, fence)))
+		require.NoError(f.t, err)
+		times = append(times, file.ModTime())
 	}
-	require.Positive(f.t, last, "no beat under the fences %v", fences)
 
-	return last
+	return slices.MaxFunc(times, time.Time.Compare)
 }
 
 // requireOneAtATime checks that no partition had two workers at the same time.
@@ -267,22 +259,11 @@ func (f *fleet) requireOneAtATime() {
 
 	for _, id := range f.ids {
 		// A fence identifies a worker, and later workers have higher ones.
-		first := make(map[int64]time.Duration)
-		last := make(map[int64]time.Duration)
+		var newest int64
 		for _, b := range f.read(id) {
-			if _, seen := first[b.fence]; !seen {
-				first[b.fence] = b.at
-			}
-			last[b.fence] = b.at
-		}
-
-		for fence := range first {
-			for later := range first {
-				if fence < later {
-					require.Less(f.t, last[fence], first[later],
-						"partition %s: worker %d still works after worker %d has started", id, fence, later)
-				}
-			}
+			require.GreaterOrEqual(f.t, b.fence, newest,
+				"partition %s: worker %d still works after worker %d has started", id, b.fence, newest)
+			newest = b.fence
 		}
 	}
 }

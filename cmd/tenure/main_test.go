@@ -18,7 +18,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofrs/flock"
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
@@ -60,7 +59,7 @@ type result struct {
 // command runs a command line with only these environment variables.
 func command(t *testing.T, environment map[string]string, args ...string) result {
 	t.Helper()
-	var stdout, stderr syncBuffer // A log that a busy machine holds up is written late.
+	var stdout, stderr testkit.Output // A log that a busy machine holds up is written late.
 	status := run(args, &stdout, &stderr, func(name string) (string, bool) {
 		value, ok := environment[name]
 		return value, ok
@@ -376,7 +375,7 @@ func TestSignals_ExitZeroWhileWaitingForHub(t *testing.T) {
 		if signal.Ignored(test.signal) {
 			continue // nohup runs the tests.
 		}
-		dir := t.TempDir()
+		dir := testkit.DevDir(t)
 		process := testkit.Command(os.Args[0], "consume", "--dev", "--dev-dir", dir, "--dev-linger", "0s",
 			"--group", "orders/billing", "--log-format", "json")
 		process.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1", "EVENTHUB_CONNECTION_STRING="+unanswered)
@@ -394,9 +393,6 @@ func TestSignals_ExitZeroWhileWaitingForHub(t *testing.T) {
 		require.NoError(t, process.Process.Signal(test.signal))
 		_ = process.Wait()
 		require.Equal(t, test.status, process.ProcessState.ExitCode())
-		// Wait for etcd to exit before the test deletes its folder.
-		_, err = flock.New(filepath.Join(dir, "server")).TryLockContext(t.Context(), 20*time.Millisecond)
-		require.NoError(t, err)
 	}
 }
 

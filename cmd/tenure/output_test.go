@@ -139,7 +139,7 @@ func TestOutput_WatchPrintsChanges(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		out := &syncBuffer{}
+		out := &testkit.Output{}
 		a := &app{stdout: out, stderr: os.Stderr, lookup: func(string) (string, bool) { return "", false }}
 		root := a.rootCommand()
 		root.SetArgs(append(strings.Fields(args), "--endpoints", s.endpoints))

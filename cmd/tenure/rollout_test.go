@@ -70,7 +70,7 @@ type pod struct {
 	name, address string
 }
 
-// slowly is the pause for a dozen beaters. Each starts two processes per beat, and other tests run at the same time.
+// slowly is the pause for a dozen beaters. Each starts a process per beat, and other tests run at the same time.
 const slowly = "0.3"
 
 // startPod starts a pod and waits until it is ready.

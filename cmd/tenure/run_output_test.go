@@ -131,6 +131,7 @@ func TestRunOutput_ShutdownPrintsLinesBeforeCheckpoint(t *testing.T) {
 }
 
 func TestRunOutput_ShutdownWaitsForWorkerWithoutCheckpoints(t *testing.T) {
+	testkit.SkipUnlessRuns(t, "seq", "1")
 	t.Parallel()
 	f := newFleet(t, 1)
 
@@ -173,10 +174,9 @@ func TestRunOutput_BlockedPipeStopsNothingElse(t *testing.T) {
 	fences := f.awaitBeats(nil)
 
 	// The lease is renewed, so the first workers outlive its TTL.
-	require.Eventually(t, func() bool {
-		beats := f.read("0")
-		return beats[len(beats)-1].at-beats[0].at > f.ttl
-	}, harness.Timeout, 20*time.Millisecond)
+	began := f.lastBeatUnder(fences)
+	require.Eventually(t, func() bool { return f.lastBeatUnder(fences).Sub(began) > f.ttl },
+		harness.Timeout, 20*time.Millisecond)
 	require.Equal(t, fences, f.awaitBeats(nil))
 
 	// The blocked process is the planner. It gives a partition to a new member, and kills that worker.

@@ -53,12 +53,12 @@ func TestRun_WorkersDieWithLeaseWhenPaused(t *testing.T) {
 
 	// The process is paused, but its guard and its workers are not.
 	first.signal(syscall.SIGSTOP)
-	pausedAt := beatClock()
+	pausedAt := time.Now()
 
 	// Its lease expires, and a second process takes over. By then the old workers have stopped.
 	second := f.runScript(beater)
 	f.awaitBeats(firstFences)
-	require.Less(t, f.lastBeatUnder(firstFences)-pausedAt, runTTL, "a worker has outlived its lease")
+	require.Less(t, f.lastBeatUnder(firstFences).Sub(pausedAt), runTTL, "a worker has outlived its lease")
 
 	// The first process resumes, and reports what has happened to its workers.
 	first.signal(syscall.SIGCONT)
@@ -81,12 +81,12 @@ func TestRun_WorkersDieWithLeaseWhenKilled(t *testing.T) {
 
 	// The process is killed, and its workers continue. We must not wait for first.ended, which would wait for them too.
 	first.signal(syscall.SIGKILL)
-	killedAt := beatClock()
+	killedAt := time.Now()
 
 	// Its lease expires, and a second process takes over. By then the old workers have stopped.
 	second := f.runScript(beater)
 	f.awaitBeats(firstFences)
-	require.Less(t, f.lastBeatUnder(firstFences)-killedAt, runTTL, "a worker has outlived its lease")
+	require.Less(t, f.lastBeatUnder(firstFences).Sub(killedAt), runTTL, "a worker has outlived its lease")
 
 	second.terminate()
 	f.requireOneAtATime()

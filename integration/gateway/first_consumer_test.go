@@ -3,7 +3,6 @@
 package gateway
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
@@ -27,7 +25,6 @@ func TestFirstConsumer_ProgramsHandleAllEvents(t *testing.T) {
 	t.Parallel()
 	page := readTutorial(t)
 	page.install()
-	t.Cleanup(func() { awaitDevEtcdExit(t, filepath.Join(page.folder, "dev")) })
 	hub := hubsim.Start(t, hubsim.Options{Partitions: 2, Events: 4})
 
 	// Python handles the events from before its start. A partition's second event follows the first one's checkpoint.
@@ -69,6 +66,7 @@ type tutorial struct {
 	t      *testing.T
 	text   string
 	folder string
+	devDir string
 }
 
 func readTutorial(t *testing.T) tutorial {
@@ -76,7 +74,7 @@ func readTutorial(t *testing.T) tutorial {
 	text, err := os.ReadFile("../../docs/first-consumer.md")
 	require.NoError(t, err)
 
-	return tutorial{t: t, text: string(text), folder: t.TempDir()}
+	return tutorial{t: t, text: string(text), folder: t.TempDir(), devDir: testkit.DevDir(t)}
 }
 
 // find returns what an expression captures at its first match after a heading.
@@ -118,7 +116,7 @@ func (p tutorial) runUntil(hub *hubsim.Server, heading string, wanted ...string)
 	cmd.Dir = p.folder
 	cmd.Stderr = p.t.Output()
 	cmd.Env = append(os.Environ(), "PATH="+path, "EVENTHUB_CONNECTION_STRING="+hub.HubConnectionString(),
-		"TENURE_DEV_DIR="+filepath.Join(p.folder, "dev"), "TENURE_DEV_LINGER=0s")
+		"TENURE_DEV_DIR="+p.devDir, "TENURE_DEV_LINGER=0s")
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(p.t, err)
 
@@ -147,17 +145,4 @@ func (p tutorial) runUntil(hub *hubsim.Server, heading string, wanted ...string)
 	require.Zero(p.t, process.Wait(), "exit status")
 
 	return printed
-}
-
-// awaitDevEtcdExit waits for the etcd of --dev, which outlives the command for a moment, and keeps creating its lock
-// files. Only then can its folder be deleted.
-func awaitDevEtcdExit(t *testing.T, folder string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), awaitTimeout)
-	defer cancel()
-
-	server := flock.New(filepath.Join(folder, "server"))
-	_, err := server.TryLockContext(ctx, 20*time.Millisecond)
-	require.NoError(t, err)
-	require.NoError(t, server.Close())
 }

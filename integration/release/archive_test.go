@@ -87,7 +87,7 @@ func TestArchive_IsCompleteAndRuns(t *testing.T) {
 
 	require.NoError(t, os.Mkdir(filepath.Join(folder, "orders"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "orders", "1"), []byte("first\n"), 0o600))
-	printed := run("sh", "-c", program+" consume --dev --dev-dir "+filepath.Join(folder, "dev")+
+	printed := run("sh", "-c", program+" consume --dev --dev-dir "+testkit.DevDir(t)+
 		" --dev-linger 1ms --source files:orders --group orders/printers | head -1")
 	require.Contains(t, printed, "first")
 

@@ -3,6 +3,8 @@ package testkit
 import (
 	"context"
 	"os/exec"
+	"strings"
+	"testing"
 )
 
 // Command is [exec.Command] for a process that must not outlive the test binary. A binary that is killed or times out
@@ -18,4 +20,14 @@ func CommandContext(ctx context.Context, name string, args ...string) *exec.Cmd 
 	cmd.SysProcAttr = diesWithParent()
 
 	return cmd
+}
+
+// SkipUnlessRuns skips a test unless a harmless command succeeds. The default tests may assume only Go and what POSIX
+// specifies. Finding a program is not enough, because BusyBox's have the usual names, but fewer options.
+func SkipUnlessRuns(tb testing.TB, command ...string) {
+	tb.Helper()
+
+	if err := Command(command[0], command[1:]...).Run(); err != nil {
+		tb.Skipf("needs a system on which %q succeeds: %v", strings.Join(command, " "), err)
+	}
 }

@@ -44,6 +44,8 @@ func TestParsePosition(t *testing.T) {
 // A position that a command prints passes through a shell, and is then parsed as --to and as --from.
 func TestFormatPosition_RoundTrips(t *testing.T) {
 	t.Parallel()
+	testkit.SkipUnlessRuns(t, "bash", "-c", "true") // sh may not know dollar-single-quotes.
+
 	positions := []tenure.Position{tenure.Earliest(), tenure.At(0), tenure.At(-5), tenure.At(-1).WithOffset("x")}
 	for _, offset := range []string{
 		"9402", "8@6c62272e", "a b", " ", `it's "$HOME" \n *`, "1,offset:2", "sequence:3", "é", "a\n'\\\tb\x1b[2J\x7f1",

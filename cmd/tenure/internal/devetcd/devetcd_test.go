@@ -20,13 +20,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/integration/testkit"
@@ -95,26 +95,9 @@ func pidIn(t *testing.T, dir string) int {
 // newFolder returns a data folder. The test's cleanup waits for the folder's server to exit.
 func newFolder(t *testing.T) string {
 	t.Helper()
-	dir := filepath.Join(t.TempDir(), "d%20 v") // URLs escape this name.
-	t.Cleanup(func() { awaitEnd(t, dir) })
+	dir := filepath.Join(testkit.DevDir(t), "d%20 v") // URLs escape this name.
+	t.Cleanup(func() { testkit.AwaitDevExit(t, dir) })
 	return dir
-}
-
-// awaitEnd waits until the folder's server has exited.
-func awaitEnd(t *testing.T, dir string) {
-	t.Helper()
-	if _, err := os.Stat(dir); err != nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	server := flock.New(filepath.Join(dir, "server"))
-	_, err := server.TryLockContext(ctx, 20*time.Millisecond)
-	if err != nil {
-		log, _ := os.ReadFile(filepath.Join(dir, "log"))
-		require.NoError(t, err, "the server has not ended: %s", log)
-	}
-	require.NoError(t, server.Unlock())
 }
 
 func open(t *testing.T, dir string, linger time.Duration) (*devetcd.Session, error) {
@@ -141,7 +124,9 @@ func connect(t *testing.T, endpoint string) *clientv3.Client {
 
 func put(t *testing.T, endpoint, value string) {
 	t.Helper()
-	_, err := connect(t, endpoint).Put(t.Context(), "/key", value)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	_, err := connect(t, endpoint).Put(ctx, "/key", value)
 	require.NoError(t, err)
 }
 
@@ -160,18 +145,19 @@ func TestOpen_ConcurrentClientsShareServer(t *testing.T) {
 	dir := newFolder(t)
 	const clients = 6
 	endpoints := make([]string, clients)
-	var group sync.WaitGroup
+	var group errgroup.Group
 	for i := range clients {
-		group.Go(func() {
-			if session, err := open(t, dir, time.Second); err == nil {
+		group.Go(func() error {
+			session, err := open(t, dir, time.Second)
+			if err == nil {
 				endpoints[i] = session.Endpoint()
 				t.Cleanup(func() { _ = session.Close() })
-			} else {
-				t.Error(err)
 			}
+			return err
 		})
 	}
-	group.Wait()
+	require.NoError(t, group.Wait())
+
 	put(t, endpoints[0], "shared")
 	for _, endpoint := range endpoints {
 		require.Equal(t, endpoints[0], endpoint)
@@ -218,7 +204,7 @@ func TestServer_ExitsWhenUnusedAndKeepsData(t *testing.T) {
 	requireValue(t, second.Endpoint(), "kept")
 	before := pidIn(t, dir)
 	require.NoError(t, second.Close())
-	awaitEnd(t, dir)
+	testkit.AwaitDevExit(t, dir)
 
 	again := mustOpen(t, dir, 300*time.Millisecond)
 	require.NotEqual(t, before, pidIn(t, dir))
@@ -290,7 +276,7 @@ func TestOpen_DuringServerShutdown(t *testing.T) {
 // An etcd on a socket must have no port, because other users of the machine could connect to it.
 func TestEmbed_OpensNoPort(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testkit.DevDir(t)
 	etcd, err := devetcd.Embed(t.Context(), filepath.Join(dir, "data"), filepath.Join(dir, "s"), func(c *embed.Config) {
 		c.LogOutputs, c.LogLevel = []string{"stderr"}, "error"
 	})
@@ -305,7 +291,7 @@ func TestOpen_Errors(t *testing.T) {
 	t.Parallel()
 	t.Run("folder that cannot be created", func(t *testing.T) {
 		t.Parallel()
-		file := filepath.Join(t.TempDir(), "file")
+		file := filepath.Join(testkit.DevDir(t), "file")
 		require.NoError(t, os.WriteFile(file, nil, 0o600))
 		_, err := open(t, filepath.Join(file, "dev"), time.Second)
 		require.ErrorContains(t, err, "create the --dev data directory")
@@ -313,7 +299,7 @@ func TestOpen_Errors(t *testing.T) {
 	})
 	t.Run("path that is too long for a socket", func(t *testing.T) {
 		t.Parallel()
-		_, err := open(t, filepath.Join(t.TempDir(), strings.Repeat("x", 100)), time.Second)
+		_, err := open(t, filepath.Join(testkit.DevDir(t), strings.Repeat("x", 100)), time.Second)
 		require.ErrorContains(t, err, "too long")
 		require.ErrorContains(t, err, "--dev-dir")
 	})
@@ -347,7 +333,7 @@ func TestOpen_Errors(t *testing.T) {
 	})
 	t.Run("server that cannot be started", func(t *testing.T) {
 		t.Parallel()
-		_, err := devetcd.Open(t.Context(), filepath.Join(t.TempDir(), "dev"), []string{"false"}, zap.NewNop())
+		_, err := devetcd.Open(t.Context(), filepath.Join(testkit.DevDir(t), "dev"), []string{"false"}, zap.NewNop())
 		require.ErrorContains(t, err, "the --dev etcd did not start")
 	})
 }

@@ -159,8 +159,8 @@ type program interface {
 // start starts members. One that has crashed restarts on the same machine.
 func (f *fleet) start(names []string, create func(*clientv3.Client, balancer.Options) (program, error)) {
 	for _, name := range names {
-		lock, err := identity.AcquireLock()
-		require.NoError(f.t, err)
+		// On a system without such locks, a member that has crashed waits for its old lease to expire.
+		lock, _ := identity.AcquireLock()
 		f.t.Cleanup(lock.Release)
 
 		client, link := f.connect()

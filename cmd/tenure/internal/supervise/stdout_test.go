@@ -160,7 +160,7 @@ func TestStdout_ExitDoesNotWaitForDaemonThatKeepsWriting(t *testing.T) {
 	require.NoError(t, err)
 
 	// A daemon keeps the pipe full.
-	daemon := testkit.Command("yes")
+	daemon := testkit.Command("awk", `BEGIN { for (;;) print "y" }`)
 	daemon.Stdout = opened.stdout
 	require.NoError(t, daemon.Start())
 	opened.closeFiles()

@@ -70,7 +70,8 @@ func TestHandle_ReportsWorkerFailure(t *testing.T) {
 	require.EqualError(t, w.result(), "the worker failed: exit status 3")
 	require.Equal(t, []string{"@1"}, w.written)
 	require.Empty(t, w.finished, "a failed worker does not finish")
-	w = runScript(t, newFakePartition("0"), `seq 9 >&2; printf '\033[31mno \007database\n\n' >&2; exit 3`)
+	w = runScript(t, newFakePartition("0"), `printf '%d\n' 1 2 3 4 5 6 7 8 9 >&2
+		printf '\033[31mno \007database\n\n' >&2; exit 3`)
 	require.EqualError(t, w.result(), "the worker failed: exit status 3: no \ufffddatabase\n8\n9\nno \ufffddatabase")
 	w = runScript(t, newFakePartition("0"), `echo 'cannot open the ledger' >&2; exit 3`)
 	require.EqualError(t, w.result(), "the worker failed: exit status 3: cannot open the ledger")

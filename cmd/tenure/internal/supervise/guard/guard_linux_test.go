@@ -43,17 +43,19 @@ func superviseWithGuard(t *testing.T, script string) (signal func(unix.Signal), 
 // The kernel kills workers and their children when the guard dies while the supervisor is stopped. This also works for
 // a worker that has lost its parent-death signal, for example by changing its user.
 func TestGuard_KernelKillsWorkersWhenGuardDies(t *testing.T) {
-	for _, change := range []string{"", "exec setpriv --pdeathsig clear "} {
-		script := withChild
-		if change != "" {
-			script = change + `sh -c "` + strings.ReplaceAll(withChild, "$", `\$`) + `"`
-		}
+	requireKilled := func(t *testing.T, script string) {
 		signal, p, guard := superviseWithGuard(t, script)
 		p.awaitLine("ready")
 		signal(unix.SIGSTOP)
 		require.NoError(t, unix.Kill(guard, unix.SIGKILL))
 		p.awaitEnd()
 	}
+
+	t.Run("with a parent-death signal", func(t *testing.T) { requireKilled(t, withChild) })
+	t.Run("without one", func(t *testing.T) {
+		testkit.SkipUnlessRuns(t, "setpriv", "--pdeathsig", "clear", "true")
+		requireKilled(t, `exec setpriv --pdeathsig clear sh -c "`+strings.ReplaceAll(withChild, "$", `\$`)+`"`)
+	})
 }
 
 // The kernel resumes a stopped guard when its supervisor dies, and the guard kills the workers at the deadline.
@@ -116,6 +118,7 @@ func (p *program) awaitDaemon() {
 
 // The guard abandons a killed worker that does not exit, and the other workers keep running.
 func TestGuard_AbandonsUnreapableWorker(t *testing.T) {
+	testkit.SkipUnlessRuns(t, "setsid", "true")
 	t.Parallel()
 	g := shell(t)
 	other := g.run(t, "read line <&4; exit 4", Now()+long)

@@ -2,6 +2,7 @@ package guard
 
 import (
 	"net"
+	"os/exec"
 	"syscall"
 	"testing"
 	"time"
@@ -58,7 +59,9 @@ func TestReport_EndDoesNotOvertakeStart(t *testing.T) {
 //
 // The guard is in this process, and reaps any of its children. So no other test may run concurrently.
 func TestReport_HasExitStatusAfterGuardWasStalled(t *testing.T) {
-	pid, err := syscall.ForkExec("/bin/sleep", []string{"sleep", "600"}, &syscall.ProcAttr{Sys: Attributes()})
+	sleep, err := exec.LookPath("sleep")
+	require.NoError(t, err)
+	pid, err := syscall.ForkExec(sleep, []string{"sleep", "600"}, &syscall.ProcAttr{Sys: Attributes()})
 	require.NoError(t, err)
 
 	ours, theirs := linkEnds(t)
