@@ -17,18 +17,21 @@ BUDGET ?= 60s
 # The deterministic scheduler patches Go's runtime, so a seed replays exactly only with one version of Go. The go command
 # downloads that version if another one is installed.
 SIMULATION_TOOLCHAIN := go1.26.8
-test-simulation simulate replay defects defects-simulated: export GOTOOLCHAIN := $(SIMULATION_TOOLCHAIN)
+compile-simulation test-simulation simulate replay defects defects-simulated: export GOTOOLCHAIN := $(SIMULATION_TOOLCHAIN)
 
-# .ci/run replaces this by a command that also records which tests are skipped.
+# .ci/steps replaces this by a command that also records which tests are skipped.
 GO_TEST ?= go test
 
 # Separate modules, which keep their dependencies away from users of the libraries.
 NESTED := integration/compare integration/servers/etcd35 integration/servers/etcd36 integration/servers/kine \
 	integration/deploy integration/typecheck examples/kafka
 
-# $(call packages,REGEXP) lists the packages of this module with a test file that matches.
-packages = $(filter-out $(NESTED:%=./%/),$(addprefix ./,$(sort $(dir \
-	$(shell git grep --untracked -lE '$(1)' -- '*_test.go')))))
+# $(call files,GLOB,REGEXP) is a command that lists matching source files. It does without git, as a source archive must.
+files = grep -rlE --exclude-dir=.git --exclude-dir=bin --exclude-dir=node_modules --include='$(1)' '$(2)' .
+
+# $(call directories,REGEXP) lists the directories with a test file that matches, and "packages" those of this module.
+directories = $(sort $(dir $(shell $(call files,*_test.go,$(1)))))
+packages = $(filter-out $(NESTED:%=./%/),$(call directories,$(1)))
 
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
@@ -68,27 +71,43 @@ RACE_TOOLCHAIN := go1.27.5
 # compiled the packages for the other targets.
 WITH_INSTALLED_GO = -exec "env -u GOROOT GOTOOLCHAIN=$$GOTOOLCHAIN \"PATH=$$PATH\""
 
+RACE_TEST = GORACE=atexit_sleep_ms=100 GOTOOLCHAIN=$(RACE_TOOLCHAIN) $(INTEGRATION_TEST) -race -short $(WITH_INSTALLED_GO)
+
 # The race detector would only slow down docs, plan and schedule, which compute for seconds and start no goroutines.
 # The examples and the test tools are left out to save time.
 .PHONY: test-race
-test-race: export GORACE := atexit_sleep_ms=100
-test-race: ## Run the short tests under the race detector; downloads Go 1.27, and needs a C compiler and the programs of test-integration
-	GOTOOLCHAIN=$(RACE_TOOLCHAIN) $(INTEGRATION_TEST) -race -short $(WITH_INSTALLED_GO) \
-		$$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$|/(examples|integration|testkit)/')
+test-race: ## Run the libraries' short tests under the race detector; downloads Go 1.27, and needs a C compiler and the programs of test-integration
+	$(RACE_TEST) $$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$|/(cmd|examples|integration|testkit)/')
+
+.PHONY: test-race-command
+test-race-command: ## Do the same for the command's tests
+	$(RACE_TEST) ./cmd/...
 
 # The packages in which the tag makes a difference. "make test" has already run all tests of the others.
 TAGGED = $(call packages,^//go:build .*integration|testkit\.(Integration|SkipUnlessIntegration|Trials))
 
 # ./balancer and ./integration run alone, because their tests use short leases on a real etcd. So does the simulation,
-# which keeps all CPUs busy. Tests build the programs that they need, but a first build would starve the others, so
-# "go list -export" compiles them beforehand.
+# which keeps all CPUs busy.
 .PHONY: test-integration
 test-integration: build ## Run the tests with the tag "integration"; needs Node 20, Python 3, Postgres, PgBouncer and Chromium
-	go list -C integration/servers/etcdutl -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
 	$(INTEGRATION_TEST) -parallel 16 ./balancer
-	$(INTEGRATION_TEST) -parallel 5 -skip '^TestOtherEtcd' ./integration
 	$(INTEGRATION_TEST) -parallel 4 $(filter-out ./balancer/ ./integration/ ./integration/simulation/,$(TAGGED))
+	$(MAKE) compile-etcds
+	$(INTEGRATION_TEST) -parallel 5 -skip '^TestOtherEtcd' ./integration
 	cd integration/compare && $(INTEGRATION_TEST) ./...
+
+# Tests build the programs that they need, but a first build would starve the other tests. These targets only fill the
+# build cache.
+.PHONY: compile-etcds
+compile-etcds:
+	go list -export go.etcd.io/etcd/server/v3 >/dev/null
+	go list -C integration/servers/etcdutl -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
+	go list -C integration/servers/etcd35 -export . >/dev/null
+	go list -C integration/servers/etcd36 -export . >/dev/null
+
+.PHONY: compile-simulation
+compile-simulation:
+	go test -tags integration -vet=off -count 1 -timeout 0 -list '^$$' ./integration/simulation
 
 .PHONY: test-simulation
 test-simulation: ## Simulate 500 fixed scenarios with the deterministic scheduler, and check that they replay exactly
@@ -100,8 +119,8 @@ test-deploy: build ## Test the chart, the manifests, the dashboard and the alert
 	cd integration/deploy && go vet -tags integration ./... && $(INTEGRATION_TEST) ./...
 
 .PHONY: test-servers
-test-servers: build ## Test with etcd 3.5 and 3.6, and check that kine is rejected (5 min the first time)
-	for module in etcd35 etcd36 kine; do go list -C integration/servers/$$module -export . >/dev/null || exit 1; done
+test-servers: build compile-etcds ## Test with etcd 3.5 and 3.6, and check that kine is rejected (5 min the first time)
+	go list -C integration/servers/kine -export . >/dev/null
 	$(INTEGRATION_TEST) -parallel 5 -run '^TestOtherEtcd' ./integration
 
 .PHONY: test-azure
@@ -129,11 +148,11 @@ cluster: ## Test deploy/ in a real Kubernetes (10 min, up to 45 the first time);
 	integration/cluster/up.sh go test -tags integration -count 1 -v -timeout 1h ./integration/cluster
 
 # A larger heap saves the compiler and the linters a lot of garbage collection.
-lint test-servers: export GOGC := 300
+lint build-others test-servers: export GOGC := 300
 
 .PHONY: lint
 lint: tools ## Check the format, and run golangci-lint, which includes go vet; other modules get only go vet
-	@files=$$(git ls-files '*.go') && unformatted=$$(gofmt -l $$files) || exit 1; \
+	@files=$$($(call files,*.go,^package )) && unformatted=$$(gofmt -l $$files) || exit 1; \
 		if [ -n "$$unformatted" ]; then echo "gofmt is needed on:"; echo "$$unformatted"; exit 1; fi
 	@set -e; for module in $(filter-out integration/deploy integration/servers/%,$(NESTED)); do \
 		echo "go vet in $$module"; (cd $$module && go vet -tags integration,sdks,kafka ./...); done
@@ -220,7 +239,7 @@ bench-parts: ## Run the benchmarks of single parts
 	go test -tags integration -run '^$$' -bench . -benchmem -timeout 60m ./...
 
 # The directories, in any module, with a test whose name begins with TEST.
-SOAKED = $(if $(TEST),$(sort $(dir $(shell git grep --untracked -l '^func $(TEST)' -- '*_test.go'))))
+SOAKED = $(if $(TEST),$(call directories,^func $(TEST)))
 
 .PHONY: soak
 soak: ## Run the tests whose names begin with TEST at full size, for TRIALS (200) or DURATION (10m); see docs/testing.md

@@ -35,7 +35,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
       # Each target has its own cache, because they compile the dependencies differently: plainly, with the race
-      # detector, or with a patched runtime. The Makefile has the versions of the tools.
+      # detector, or with a patched runtime. The Makefile has the versions of the tools. "test" runs as tenure-ci.
       - id: go
         run: for name in GOVERSION GOCACHE GOMODCACHE; do echo "$name=$(go env "$name")"; done >>"$GITHUB_OUTPUT"
       - uses: actions/cache@v4
@@ -43,7 +43,23 @@ jobs:
           path: |
             ${{ steps.go.outputs.GOCACHE }}
             ${{ steps.go.outputs.GOMODCACHE }}
-          key: ${{ matrix.target }}-${{ steps.go.outputs.GOVERSION }}-${{ hashFiles('**/go.sum', 'Makefile') }}
+            /home/tenure-ci/.cache/go-build
+            /home/tenure-ci/go/pkg/mod
+          key: ${{ matrix.target }}-${{ steps.go.outputs.GOVERSION }}-${{ hashFiles('**/go.sum', 'Makefile', '.ci/steps') }}
           restore-keys: ${{ matrix.target }}-${{ steps.go.outputs.GOVERSION }}-
 
       - run: .ci/run ${{ matrix.target }}
+
+  macos:
+    name: README on macOS
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+      - run: go run ./cmd/tenure demo
+      - run: go test ./...

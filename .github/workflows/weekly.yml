@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [defects, test-sdks, test-kafka, cluster, fuzz, simulate, test-deploy]
+        target: [defects, chaos, test-race-command, test-sdks, test-kafka, cluster, fuzz, simulate, test-deploy]
         include:
           - target: cluster
             options: --privileged # It creates namespaces, and runs containers.
@@ -41,6 +41,7 @@ jobs:
           name: ${{ matrix.target }}
           if-no-files-found: ignore
           path: |
+            bin/reports
             bin/simulation
             bin/cluster/state/logs
             **/testdata/fuzz
