@@ -32,6 +32,12 @@ for (const [field, operator, value, first] of [
   });
 }
 
+test('the value needs no quotes, as .NET writes it', () => {
+  assert.equal(firstSelected(partition, 'amqp.annotation.x-opt-offset > -1'), 0);
+  assert.equal(firstSelected(partition, 'amqp.annotation.x-opt-offset > @latest'), 4);
+  assert.equal(firstSelected(partition, 'amqp.annotation.x-opt-sequence-number >= 2'), 2);
+});
+
 test('no selector starts at the beginning', () => assert.equal(firstSelected(partition, undefined), 0));
 
 for (const selector of [
@@ -39,6 +45,7 @@ for (const selector of [
   annotation('sequence-number', '>=', '4'),
   annotation('offset', '>', 'opaque'),
   annotation('offset', '<', '1'),
+  "amqp.annotation.x-opt-offset > '1",
   'everything',
 ]) {
   test(`rejected: ${selector}`, () => {

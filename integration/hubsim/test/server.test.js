@@ -4,6 +4,8 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
 
+import rhea from 'rhea';
+
 const directory = new URL('..', import.meta.url);
 const run = (...args) => spawnSync(process.execPath, ['server.js', ...args], { cwd: directory, encoding: 'utf8' });
 
@@ -40,4 +42,24 @@ test('npm start ends with the process that was started', { skip: process.platfor
   npm.kill();
   await ended;
   await closed; // no process has it open for writing
+});
+
+test('a client can connect with only the SASL mechanism of .NET', async (t) => {
+  const hub = spawn(process.execPath, ['server.js', '--serve', '--port', '0'], { cwd: directory });
+  t.after(() => hub.kill());
+  const port = await new Promise((resolve, reject) => {
+    hub.on('exit', (status) => reject(new Error(`the hub has exited with status ${status}`)));
+    hub.stdout.on('data', (text) => {
+      const found = /Endpoint=sb:\/\/[^:]+:(\d+)/.exec(text);
+      if (found) resolve(Number(found[1]));
+    });
+  });
+
+  const mechanisms = { MSSBCBS: () => ({ start: (respond) => respond(undefined, Buffer.alloc(0)) }) };
+  const connection = rhea.connect({ host: '127.0.0.1', port, sasl_mechanisms: mechanisms, reconnect: false });
+  await new Promise((resolve, reject) => {
+    connection.on('connection_open', resolve);
+    connection.on('connection_error', ({ error }) => reject(error));
+    connection.on('disconnected', ({ error }) => reject(error));
+  });
 });
