@@ -33,15 +33,22 @@ func (cs *CheckpointStore) renew(at partitionKey, r *reader, claim *Claim) {
 	own := &r.ownership
 	g := cs.group(at.group)
 
-	// The time between two renewals measures a round. But if the Processor skipped the partition and claims it again only
-	// after it has expired, that time is its expiration interval, and would delay the next overdue report.
-	if own.isContinuedBy(claim) && !cs.wasSkipped(at.group, own) {
+	switch {
+	case !own.isContinuedBy(claim):
+		cs.countRestart(at, r, claim)
+
+	case cs.wasSkipped(at.group, own):
+		// The time since the last renewal may be the Processor's expiration interval. If we took it for a round, it would
+		// delay the next overdue report.
+		if cs.isReopened(own) {
+			cs.countRestart(at, r, claim)
+		}
+
+	default:
 		latest := time.Since(own.renewedAt)
 		own.round = min(latest, cmp.Or(own.interval, latest))
 		own.interval = latest
 		g.learn(own.round)
-	} else if claim.Record().OwnerID != "" {
-		cs.countRestart(at, r)
 	}
 
 	own.round = cmp.Or(own.round, g.round)
@@ -122,9 +129,21 @@ func (cs *CheckpointStore) date(listed []tenure.Ownership, now time.Time, proces
 	}
 }
 
+// isReopened reports whether the Processor claims a skipped ownership because it has seen it expire. Otherwise its
+// renewals are merely uneven, as Java's are while it opens many partitions.
+func (cs *CheckpointStore) isReopened(own *processorOwnership) bool {
+	mayLookExpired := cs.options.ExpireSkipped || time.Since(own.renewedAt) >= maxPatience
+	return cs.options.LetsExpire && mayLookExpired
+}
+
 // countRestart warns if a partition is claimed anew again and again while its checkpoint stays the same. That is what
 // the SDKs do if the handler fails at one event. It affects only the log. The caller must hold the mutex.
-func (cs *CheckpointStore) countRestart(at partitionKey, r *reader) {
+func (cs *CheckpointStore) countRestart(at partitionKey, r *reader, claim *Claim) {
+	// A claim without an owner relinquishes the partition.
+	if claim.Record().OwnerID == "" {
+		return
+	}
+
 	own := &r.ownership
 	own.restarts++
 	if own.claim == nil || own.restartAt != r.arbiter.known {

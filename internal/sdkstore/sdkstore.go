@@ -33,6 +33,11 @@ type Options struct {
 	// to false, which Java needs: it does not renew a partition while it opens it, and would open it twice.
 	ExpireSkipped bool
 
+	// LetsExpire is for Processors that stop renewing a partition after its handler has failed, and reopen it when it has
+	// expired. The store counts such claims for its warning about a partition without progress. Defaults to false: a late
+	// renewal means nothing, as in .NET, which often skips a round.
+	LetsExpire bool
+
 	// FirstCheckpoint is called when a claim wins a partition that has no checkpoint. Unless it returns zero, the store
 	// writes that position before it grants the partition, so that all later owners start there. Defaults to none.
 	FirstCheckpoint func(ctx context.Context, group tenure.Group, partitionID string) (tenure.Position, error)

@@ -45,6 +45,9 @@ const (
 
 	// roundTime is the default interval of the Go SDK's Processor.
 	roundTime = 10 * time.Second
+
+	// noTelemetry is the language of a program that sends no User-Agent.
+	noTelemetry = "no telemetry"
 )
 
 var testGroup = tenure.Group{Namespace: "example", Stream: "orders", Name: "$default"}
@@ -162,6 +165,11 @@ func (f *fleet) revision() int64 {
 	return response.Header.Revision
 }
 
+func (f *fleet) requireNoWarnings() {
+	f.Helper()
+	require.Empty(f, f.logs.Filter(func(e observer.LoggedEntry) bool { return e.Level >= zap.WarnLevel }).All())
+}
+
 // pipeListener accepts connections in memory, so that it works in virtual time.
 type pipeListener struct {
 	conns  chan net.Conn
@@ -254,6 +262,9 @@ func (p *program) another(owner, key string) *program {
 // Do implements [policy.Transporter].
 func (p *program) Do(r *http.Request) (*http.Response, error) {
 	r.Header.Set("User-Agent", strings.Replace(r.UserAgent(), "azsdk-go-", "azsdk-"+p.language+"-", 1))
+	if p.language == noTelemetry {
+		r.Header.Set("User-Agent", "")
+	}
 	return p.transport.RoundTrip(r)
 }
 

@@ -312,3 +312,44 @@ func TestClaim_WarnsAboutRestartsWithoutProgress(t *testing.T) {
 		})
 	}
 }
+
+// renewUnevenly renews partition 1 in each round, and partition 0 only after so many rounds, ten times over.
+func (p *program) renewUnevenly(round time.Duration, rounds int) {
+	p.Helper()
+
+	for range 10 {
+		p.take("0")
+		for range rounds {
+			pass(round)
+			p.take("1")
+		}
+		pass(time.Second / 10)
+	}
+}
+
+// While Java opens many partitions, it renews some of them far more often than others.
+func TestClaim_UnevenRenewalsAreNoRestarts(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.start("ann", "java").renewUnevenly(time.Second, 30)
+		f.requireNoWarnings()
+	})
+}
+
+// A .NET fleet at rest often skips a round of 30 s, so that more than a minute passes between two renewals.
+func TestClaim_SkippedRoundsOfDotNetAreNoRestarts(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.start("ann", "net").renewUnevenly(30*time.Second, 2)
+		f.requireNoWarnings()
+	})
+}
+
+// After each failure of the handler, Java waits for its expiration interval of four rounds.
+func TestClaim_WarnsIfJavaKeepsLettingPartitionExpire(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.start("ann", "java").renewUnevenly(30*time.Second, 4)
+		require.NotZero(f, f.logs.FilterMessageSnippet("without progress").Len())
+	})
+}

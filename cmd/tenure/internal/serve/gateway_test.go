@@ -110,7 +110,7 @@ func TestGateway_Responses(t *testing.T) {
 		{"GET " + folder + "0", nil, 404, "BlobNotFound"},
 
 		// Unsupported and invalid requests get the reason.
-		{"GET /tenure?comp=list", nil, 400, "account operations"},
+		{"GET /tenure?restype=service&comp=properties", nil, 400, "account operations"},
 		{"DELETE /tenure/c?restype=container", nil, 400, "can only be created"},
 		{"PUT /tenure/c/locks/host?comp=lease", nil, 400, "blob leases"},
 		{"PUT /tenure/c/$Default/0", []string{"body: {}"}, 400, "blob contents"},
@@ -118,7 +118,7 @@ func TestGateway_Responses(t *testing.T) {
 		{"PUT " + checkpoint, []string{position, "body: {}"}, 400, "blob contents"},
 		{"PUT " + checkpoint + "?comp=block", []string{position}, 400, "comp=block"},
 		{"PUT " + checkpoint, []string{position, "If-Match: 0x1"}, 400, "If-Match is not supported"},
-		{"PUT " + checkpoint, []string{"x-ms-meta-sequencenumber: 1.5"}, 400, "64-bit integer"},
+		{"PUT " + checkpoint, []string{"x-ms-meta-sequencenumber: 1.5"}, 400, "&quot;1.5&quot;, want a 64-bit integer"},
 		{"PUT " + checkpoint, []string{"x-ms-meta-sequencenumber: None", "x-ms-meta-offset: None"}, 400, "no position"},
 		{"PUT " + checkpoint, []string{"x-ms-meta-offset: " + long}, 400, "at most 1024 bytes"},
 		{"PUT " + checkpoint + long, []string{position}, 400, "at most 1024 bytes"},

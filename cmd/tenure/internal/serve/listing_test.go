@@ -221,3 +221,24 @@ func TestClaim_MoveBeforeFirstCheckpoint(t *testing.T) {
 		require.NotContains(f, ann.list(), "2")
 	})
 }
+
+// Java lists the ownerships while its first claim is in progress.
+func TestClaim_OwnUnfinishedClaimIsNoMove(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		latest := make(chan tenure.Position, 1)
+		f.options.Start = func(context.Context, tenure.Group, string) (tenure.Position, error) { return <-latest, nil }
+		ann := f.start("ann", "java")
+
+		// The claim is in etcd, and the gateway waits for the hub's last event.
+		won := make(chan bool, 1)
+		go func() { won <- ann.tryClaim("0", "ann", nil) != nil }()
+		pass(time.Second)
+		listed := ann.list()
+
+		latest <- event(5)
+		require.True(f, <-won)
+		require.Equal(f, "ann", listed["0"].OwnerID)
+		f.requireNoWarnings()
+	})
+}

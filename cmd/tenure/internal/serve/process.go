@@ -22,6 +22,7 @@ const closeTimeout = 5 * time.Second
 // clientProcess is a client's lease and store, and what it knows about the partitions of its groups.
 type clientProcess struct {
 	server *Server
+	sdk    sdk
 	log    *zap.Logger
 
 	// The client's lease, and the store on it.
@@ -54,12 +55,13 @@ func (s *Server) openProcess(ctx context.Context, of sdk, gateway GatewayOptions
 		return nil, fmt.Errorf("get a lease: %w", err)
 	}
 
-	p := &clientProcess{server: s, log: s.log, keeper: keeper, groups: make(map[tenure.Group]*groupState)}
+	p := &clientProcess{server: s, sdk: of, log: s.log, keeper: keeper, groups: make(map[tenure.Group]*groupState)}
 	p.store, err = s.store.ForGateway(keeper, sdkstore.Options{
 		Generation:      s.options.Hub,
 		NeedsOffset:     !of.startsWithoutOffset,
 		UnknownReaders:  gateway.IsSidecar,
 		ExpireSkipped:   of.renewsWhatItReads,
+		LetsExpire:      of.letsFailuresExpire,
 		FirstCheckpoint: p.firstCheckpoint,
 		Reason:          claimReason(of.language, identity.Host(), gateway.ProcessID),
 	})
@@ -100,7 +102,7 @@ func (p *clientProcess) owned(group tenure.Group) []tenure.Ownership {
 }
 
 // firstCheckpoint returns the checkpoint to write when the client claims a partition that has none, or zero. Without a
-// checkpoint, each owner starts at its own default position, usually the latest event. So a move skips events.
+// checkpoint, each owner starts where its program says. If that is the latest event, a move skips events.
 func (p *clientProcess) firstCheckpoint(
 	ctx context.Context, group tenure.Group, id string,
 ) (at tenure.Position, err error) {
@@ -119,11 +121,18 @@ func (p *clientProcess) firstCheckpoint(
 	// The previous owner left no sign of how far it read. Only a start before the first event, at sequence number -1, is
 	// sure to skip nothing.
 	maySkip := at.IsZero() || at.SequenceNumber() >= 0
-	if moved && maySkip {
-		p.log.Warn("partition moved before its first checkpoint, events may be skipped",
-			zap.Stringer("group", group), zap.String("partition", id),
-			zap.String("remedy", "start every tenure serve of a new group with --start, or set its checkpoints first"))
+	if !moved || !maySkip {
+		return at, nil
 	}
+
+	log := p.log.With(zap.Stringer("group", group), zap.String("partition", id))
+	if at.IsZero() && p.sdk.startsAtEarliest {
+		log.Info("partition moved before its first checkpoint, by default it is read again from its first event")
+		return at, nil
+	}
+
+	log.Warn("partition moved before its first checkpoint, events may be skipped",
+		zap.String("remedy", "start every tenure serve of a new group with --start, or set its checkpoints first"))
 
 	return at, nil
 }
