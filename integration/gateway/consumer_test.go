@@ -3,6 +3,8 @@
 package gateway
 
 import (
+	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -17,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // consumer is a process of the fleet: a gateway with its child, a sidecar, a sidecar's client, or a member.
@@ -55,6 +59,20 @@ func (f *fleet) serve(name string, of client, env ...string) *consumer {
 		return f.launch(name, of.command(f.t), env...)
 	}
 	return f.launch(name, append([]string{tenuretest.Command(f.t), "serve", "--"}, of.command(f.t)...), env...)
+}
+
+// sidecarCommand returns the command of a new sidecar, and its connection string.
+func sidecarCommand(t *testing.T) (command []string, account string) {
+	t.Helper()
+	address, keyFile := etcdtest.FreeAddress(t), filepath.Join(t.TempDir(), "key")
+	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
+	require.NoError(t, os.WriteFile(keyFile, []byte(key), 0o600))
+
+	command = []string{tenuretest.Command(t), "serve", "--blob-listen", address, "--account-key-file", keyFile}
+	account = "DefaultEndpointsProtocol=http;AccountName=tenure;AccountKey=" + key +
+		";BlobEndpoint=http://" + address + "/tenure"
+
+	return command, account
 }
 
 // member starts "tenure consume".

@@ -4,7 +4,8 @@
 // with Maven.
 //
 // Blob storage is the specification. The tests in parity_test.go and takeover_test.go therefore run each program both
-// on Azurite and on the gateway, in subtests with these names.
+// on Azurite and on the gateway, in subtests with these names. responses_test.go compares their responses to single
+// requests.
 //
 // The consumers in testdata do not know about Tenure, and all behave alike. They read these variables:
 //

@@ -3,18 +3,9 @@
 package gateway
 
 import (
-	"bytes"
-	"encoding/base64"
-	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/stretchr/testify/require"
-
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 func TestFleet_FourLanguagesShareGroup(t *testing.T) {
@@ -73,12 +64,8 @@ func TestFleet_JavaAndSidecarRestart(t *testing.T) {
 	t.Parallel()
 	program := java.command(t)
 	f := newFleet(t, 2)
-	address, keyFile := etcdtest.FreeAddress(t), filepath.Join(t.TempDir(), "key")
-	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
-	require.NoError(t, os.WriteFile(keyFile, []byte(key), 0o600))
-	gateway := []string{tenuretest.Command(t), "serve", "--blob-listen", address, "--account-key-file", keyFile}
-	storage := "AZURE_STORAGE_CONNECTION_STRING=DefaultEndpointsProtocol=http;AccountName=tenure;AccountKey=" + key +
-		";BlobEndpoint=http://" + address + "/tenure"
+	gateway, account := sidecarCommand(t)
+	storage := "AZURE_STORAGE_CONNECTION_STRING=" + account
 
 	sidecar, first := f.launch("sidecar", gateway), f.launch("java", program, storage)
 	f.awaitBalanced(first)

@@ -64,13 +64,14 @@ func readPage(t *testing.T) string {
 }
 
 // springCommand returns the page's command for Spring, with the test's application as the program. The address of etcd
-// comes from the environment instead.
+// comes from the environment instead. And the hub gets events before the application is up, so the group starts at the
+// earliest one, which the page offers as the alternative.
 func springCommand(t *testing.T, page string) []string {
 	t.Helper()
 	recipe := regexp.MustCompile(`(?s)### Spring Cloud Azure\n.*?tenure serve --endpoints \S+(.*?) -- java `).
 		FindStringSubmatch(page)
 	require.NotNil(t, recipe, "the page has no command for Spring")
-	flags := strings.Fields(strings.ReplaceAll(recipe[1], "\\\n", ""))
+	flags := strings.Fields(strings.NewReplacer("\\\n", "", "--start latest", "--start earliest").Replace(recipe[1]))
 
 	program, err := installSpring()
 	require.NoError(t, err, "install the Spring application")
