@@ -182,7 +182,7 @@ func (f *resetFlags) checkSource(group tenure.Group, to consume.Target) error {
 		return problem.MisuseWith("--to "+f.to+" needs --source, to read positions from the stream", f.skipByNumber(group))
 	case record.IsHub(group) && to.Position.Offset() == "" && !f.noOffset:
 		return problem.Misuse("--to "+f.to+" needs --source eventhubs, to read the offsets of the events",
-			"Event Hubs clients in Python and JavaScript start at offsets, and ignore sequence numbers. If the group has "+
+			"Behind the Blob gateway, Event Hubs clients in Go, Python and JavaScript need offsets. If the group has "+
 				"none of them, --no-offset works too.")
 	}
 
@@ -322,7 +322,8 @@ func (s *groupScope) resolve(
 	}))
 
 	if record.IsHub(s.group) && len(without) > 0 {
-		s.log.Warn("checkpoints have no offset, clients in Python and JavaScript cannot claim their partitions",
+		s.log.Warn("checkpoints have no offset, clients in Go, Python and JavaScript cannot claim their partitions "+
+			"through the Blob gateway",
 			zap.Int("partitions", len(without)), zap.String("first", without[0]), zap.String("remedy", remedy))
 	}
 

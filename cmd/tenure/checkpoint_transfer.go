@@ -60,7 +60,7 @@ Event Hubs clients that use the container resume from them. Stop the fleet first
 docs/migration.md for the steps. The command first prints the checkpoints that it replaces there.
 
 A client that looks for its checkpoints under another spelling finds none, and by default skips to
-the latest event. A container therefore needs --names:
+the latest event, or in .NET repeats all events. A container therefore needs --names:
 
   lowercase  for .NET, Java, JavaScript and Python, which convert the names to lowercase
   exact      for Go and Rust, which use the names as configured. Write GROUP as
@@ -318,8 +318,8 @@ Functions. It does not modify the container. First stop the fleet that uses the 
 See docs/migration.md for the steps.
 
 With --source eventhubs, the command completes the checkpoints from the event hub. It adds missing
-offsets, which the Python and JavaScript clients require, and the event hub's creation time, which
-reveals whether the hub was deleted and recreated.
+offsets, which the Go, Python and JavaScript clients require behind the Blob gateway, and the event
+hub's creation time, which reveals whether the hub was deleted and recreated.
 ` + blobHelp + rewriteHelp
 
 // importFlags are the flags of "tenure checkpoint import".

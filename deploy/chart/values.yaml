@@ -51,6 +51,7 @@ fleet:
   # To run an unmodified Event Hubs consumer behind the Blob gateway (docs/blob-gateway.md), likewise:
   #   args: [serve]
   #   program: [java, -jar, /app/billing.jar]
+  # For a new group, add --start=latest or --start=earliest. It overrides the program's own start, so give the same one.
   # For a Go program, set image and command, and its own arguments or []: see docs/go.md. The chart adds no arguments. It
   # passes its settings in TENURE_* variables, and expects /healthz, /readyz and /metrics on port 9090.
   args:

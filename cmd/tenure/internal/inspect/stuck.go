@@ -129,7 +129,7 @@ func (all *standstills) observe(v *View, checkpoints map[string]tenure.Checkpoin
 func claimOf(p Partition) claim { return claim{owner: p.OwnerID, since: p.Since.UnixMicro()} }
 
 func (s *standstill) observe(group *groups.Snapshot, p Partition, hold time.Duration, now time.Time) {
-	// An SDK client starts at the latest event, and writes no checkpoint until another one arrives. Until then, all
+	// Most SDK clients start at the latest event, and write no checkpoint until another one arrives. Until then, all
 	// retained events count as lag.
 	if _, isMember := group.Members[p.OwnerID]; p.OwnerID != "" && !isMember && s.position.IsZero() {
 		p.Lag = nil
