@@ -8,8 +8,8 @@ import (
 
 const slowDisks = "disks are slow"
 
-// canSlowDisks reports whether etcd is built with slowDiskEdits. They change a package that nearly all others import, so
-// etcd and Tenure are compiled once more. Only "make chaos" takes that time.
+// canSlowDisks reports whether etcd is built with slowDiskEdits. They change a package that nearly all others import,
+// so etcd and Tenure are compiled once more. Only "make chaos" takes that time.
 func canSlowDisks() bool { return os.Getenv("TENURE_CHAOS") != "" }
 
 // slowDiskEdits makes etcd wait before each WAL sync. The file "slow" in the etcd node's directory holds the duration.

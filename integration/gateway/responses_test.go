@@ -75,8 +75,8 @@ const (
 )
 
 // A difference that no tested client minds can still stop another one: .NET could not start because of a content type.
-// So each request that the gateway accepts, and each ordinary failure, must get the same status, error code, content type,
-// names of headers and XML elements as on Azurite, apart from the differences above.
+// So each request that the gateway accepts, and each ordinary failure, must get the same status, error code, content
+// type, names of headers and XML elements as on Azurite, apart from the differences above.
 func TestResponses_MatchAzurite(t *testing.T) {
 	t.Parallel()
 

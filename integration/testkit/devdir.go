@@ -18,8 +18,8 @@ const maxTempDir = 64
 // DevDir returns a temporary directory for --dev-dir. When the test ends, it waits until the directory's etcd has
 // exited, and removes the directory. Call it before starting the commands that use it, so that they are stopped first.
 //
-// [testing.T.TempDir] would not do. Its path contains the test's name, which can make it too long for a socket. And with
-// a umask of 002, the user's group may write to it, so --dev refuses it.
+// [testing.T.TempDir] would not do. Its path contains the test's name, which can make it too long for a socket. And
+// with a umask of 002, the user's group may write to it, so --dev refuses it.
 func DevDir(tb testing.TB) string {
 	tb.Helper()
 

@@ -11,8 +11,8 @@ import (
 )
 
 // dotNet replays the requests of a .NET processor. They were captured from Azure.Messaging.EventHubs 5.11.5 and 5.12.2,
-// with Azure.Storage.Blobs 12.21.1 and 12.24.0. No .NET code runs here: the Go SDK signs the requests, and the responses
-// are checked for what those clients are known to depend on.
+// with Azure.Storage.Blobs 12.21.1 and 12.24.0. No .NET code runs here: the Go SDK signs the requests, and the
+// responses are checked for what those clients are known to depend on.
 type dotNet struct {
 	gateway *program
 	etags   map[string]string // by partition ID, from the latest listing or claim

@@ -198,7 +198,8 @@ func TestDotNetReplay_RequestsOfHosts(t *testing.T) {
 	})
 }
 
-// This limit is documented. A restarted sidecar cannot compare offsets, so it admits only a reader that it has seen start.
+// This limit is documented. A restarted sidecar cannot compare offsets, so it admits only a reader that it has seen
+// start.
 func TestDotNetReplay_OffsetsAreRejectedAfterSidecarRestartUntilReaderReopens(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
