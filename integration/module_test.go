@@ -13,6 +13,11 @@ import (
 
 // laterThanEtcd lists the modules of which we need a later version than etcd does, each with the reason.
 var laterThanEtcd = map[string]string{
+	"github.com/prometheus/client_golang": "before 1.24, a panic in a collector ends the process",
+	"github.com/prometheus/common":        "client_golang 1.24.1 requires it",
+	"github.com/prometheus/procfs":        "client_golang 1.24.1 requires it",
+	"go.yaml.in/yaml/v2":                  "client_golang 1.24.1 requires it",
+
 	"github.com/golang-jwt/jwt/v5": "azcore 1.24.1 requires it",
 	"go.yaml.in/yaml/v3":           "azcore 1.24.1 requires it",
 }
