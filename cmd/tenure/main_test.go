@@ -483,3 +483,11 @@ func TestSignals_SecondExitsImmediately(t *testing.T) {
 	require.Greater(t, time.Since(first), duplicateWindow, "a duplicate does not count as the second signal")
 	require.Equal(t, exitBySignal+int(syscall.SIGTERM), process.ProcessState.ExitCode())
 }
+
+func TestFlags_WrongTypeNamesRightOne(t *testing.T) {
+	t.Parallel()
+
+	command(t, nil, "run", "--ttl=10").require(t, exitUsage, "--ttl", `"10"`, "must be a duration")
+	command(t, nil, "run", "--capacity=x").require(t, exitUsage, "--capacity", "must be an integer")
+	command(t, nil, "run", "--dev=x").require(t, exitUsage, "--dev", "must be true or false")
+}

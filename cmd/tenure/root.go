@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -92,7 +93,7 @@ func (a *app) rootCommand() *cobra.Command {
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	root.SetFlagErrorFunc(func(command *cobra.Command, err error) error {
-		return problem.MisuseWith(err.Error(), seeHelp(command))
+		return problem.MisuseWith(flagErrorText(err), seeHelp(command))
 	})
 
 	a.globalFlags = root.PersistentFlags()
@@ -318,4 +319,27 @@ func (a *app) prepareDev() error {
 	a.etcd.DevDir = dir
 	a.etcd.DevCommand = []string{thisProgram(), devEtcdName, dir, "--dev-linger", a.devLinger.String()}
 	return nil
+}
+
+// flagErrorText describes an error in the flags. For a value of the wrong type, pflag quotes the error of a function
+// such as strconv.ParseInt, which does not say what would be right.
+func flagErrorText(err error) string {
+	invalid, isInvalid := errors.AsType[*pflag.InvalidValueError](err)
+	if !isInvalid {
+		return err.Error()
+	}
+
+	var want string
+	switch invalid.GetFlag().Value.Type() {
+	case "bool":
+		want = "true or false"
+	case "duration":
+		want = "a duration such as 30s or 5m"
+	case "int", "int64":
+		want = "an integer"
+	default:
+		return err.Error()
+	}
+
+	return strings.TrimSuffix(err.Error(), invalid.Unwrap().Error()) + "must be " + want
 }
