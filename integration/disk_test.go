@@ -6,7 +6,14 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/build"
 )
 
-const slowDisks = "disks are slow"
+// slowDisks returns the name of the fault. It is chosen even if it has no effect, so that "make chaos" can repeat the
+// faults of any seed.
+func slowDisks() string {
+	if !canSlowDisks() {
+		return "disks are unchanged (slow only in make chaos)"
+	}
+	return "disks are slow"
+}
 
 // canSlowDisks reports whether etcd is built with slowDiskEdits. They change a package that nearly all others import,
 // so etcd and Tenure are compiled once more. Only "make chaos" takes that time.

@@ -133,7 +133,7 @@ func etcdFaults() []fault {
 			w.eachPeer((*faultproxy.Proxy).Reset)
 			return nil, ""
 		}},
-		{slowDisks, func(w *testbed, _ string) (func(), string) {
+		{slowDisks(), func(w *testbed, _ string) (func(), string) {
 			by := time.Duration(10+w.random.IntN(190)) * time.Millisecond
 			for i := range 3 {
 				file := filepath.Join(w.etcd.Dir(i), "slow")

@@ -36,7 +36,7 @@ func TestOtherEtcdVersions(t *testing.T) {
 					return etcdtest.StartEtcdBinary(t, server, 3, options...)
 				})
 				w.unsupported = func(fault string) bool {
-					return strings.HasSuffix(fault, "is isolated") || fault == slowDisks || fault == cutFromLeader
+					return strings.HasSuffix(fault, "is isolated") || fault == slowDisks() || fault == cutFromLeader
 				}
 				w.runChaos(20 * time.Second)
 			})

@@ -88,7 +88,7 @@ func newTestbedOn(t *testing.T, seed uint64, start func(...etcdtest.Option) *etc
 		report:  newRunReport(fmt.Sprintf("%s, seed %d", t.Name(), seed)),
 		stopped: make(map[string]bool), left: make(map[string]bool), offline: make(map[string]bool),
 		active:      make(map[string]*activeFault),
-		unsupported: func(fault string) bool { return fault == slowDisks && !canSlowDisks() },
+		unsupported: func(string) bool { return false },
 		revoked:     make(map[string][]checker.Interval), peersCutSince: math.MaxInt64,
 	}
 	w.etcd = start(etcdtest.Defaults, func(cfg *embed.Config) {
