@@ -27,7 +27,7 @@ NESTED := integration/compare integration/servers/etcd35 integration/servers/etc
 	integration/deploy integration/typecheck examples/kafka
 
 # $(call files,GLOB,REGEXP) is a command that lists matching source files. It does without git, as a source archive must.
-files = grep -rlE --exclude-dir=.git --exclude-dir=bin --exclude-dir=node_modules --include='$(1)' '$(2)' .
+files = find . \( -name .git -o -name bin -o -name node_modules \) -prune -o -name '$(1)' -print | xargs grep -lE '$(2)'
 
 # $(call directories,REGEXP) lists the directories with a test file that matches, and "packages" those of this module.
 directories = $(sort $(dir $(shell $(call files,*_test.go,$(1)))))

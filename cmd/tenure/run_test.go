@@ -14,6 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // When a partition moves because a process joins or leaves, its new worker continues exactly where the old one has
@@ -365,7 +366,7 @@ func TestRun_RejectsProgramThatCannotStart(t *testing.T) {
 		status  int
 		want    []string
 	}{
-		"not executable": {plain, exitNoExec, []string{"cannot be executed", "chmod +x " + plain}},
+		"not executable": {plain, exitNoExec, []string{"cannot be executed", "chmod +x " + shell.Quote(plain)}},
 		"no interpreter": {script, exitNoExec, []string{"is a script without an interpreter", "#!/bin/sh"}},
 		"not found":      {"no-such-program", exitNotFound, []string{"program no-such-program not found", "PATH"}},
 	} {

@@ -65,6 +65,10 @@ func FuzzCommand(f *testing.F) {
 		}
 	}
 
+	if len(shells) == 0 {
+		f.Skip("needs bash or zsh")
+	}
+
 	f.Fuzz(func(t *testing.T, name string) {
 		if len(name) > 1000 {
 			t.Skip("the line might exceed the limit of an argument")

@@ -3,6 +3,7 @@ package monitor
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -160,7 +161,10 @@ type program interface {
 func (f *fleet) start(names []string, create func(*clientv3.Client, balancer.Options) (program, error)) {
 	for _, name := range names {
 		// On a system without such locks, a member that has crashed waits for its old lease to expire.
-		lock, _ := identity.AcquireLock()
+		lock, err := identity.AcquireLock()
+		if !errors.Is(err, errors.ErrUnsupported) {
+			require.NoError(f.t, err)
+		}
 		f.t.Cleanup(lock.Release)
 
 		client, link := f.connect()
