@@ -14,6 +14,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -72,7 +73,7 @@ func (w twin) same(status int, request string, headers ...string) {
 	w.t.Helper()
 
 	want := w.azurite.send(w.t, request, headers)
-	require.Contains(w.t, want.outcome, fmt.Sprint(status), "Azurite's response to %s", request)
+	require.Contains(w.t, want.outcome, strconv.Itoa(status), "Azurite's response to %s", request)
 	assert.Equal(w.t, want, w.gateway.send(w.t, request, headers), request)
 }
 
