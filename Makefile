@@ -1,6 +1,7 @@
 # `make` lists the targets.
 
 GOLANGCI_LINT_VERSION := v2.15.0
+GOLANGCI_LINT_SOURCE  := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
 GOLANGCI_LINT         := $(shell go env GOPATH)/bin/golangci-lint
 
 # How long each fuzz target runs.
@@ -169,6 +170,16 @@ vulnerabilities: build ## Check the command's dependencies for known vulnerabili
 		echo "not checked: the vulnerability database is unreachable"; test -z "$$GITHUB_ACTIONS"; \
 	fi
 
+# .ci/steps runs compile-etcds, compile-simulation and check at the lowest priority, where a download can time out
+# because it gets no CPU. So it first downloads what they need.
+.PHONY: download
+download:
+	for module in $(filter-out integration/deploy integration/servers/kine,$(NESTED)) integration/servers/etcdutl .; do \
+		go mod download -C $$module || exit 1; done
+	go install -n $(GOLANGCI_LINT_SOURCE) 2>&1 | grep '^go: ' || true
+	go install -n $(GOVULNCHECK) 2>&1 | grep '^go: ' || true
+	GOTOOLCHAIN=$(SIMULATION_TOOLCHAIN) go version
+
 .PHONY: fmt
 fmt: tools ## Format the code
 	$(GOLANGCI_LINT) run --enable-only wsl_v5 --fix ./...
@@ -177,7 +188,7 @@ fmt: tools ## Format the code
 .PHONY: tools
 tools: ## Install the pinned golangci-lint if it is missing
 	@$(GOLANGCI_LINT) version 2>/dev/null | grep -qF ' $(GOLANGCI_LINT_VERSION:v%=%) ' || \
-		GOBIN=$(dir $(GOLANGCI_LINT)) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
+		GOBIN=$(dir $(GOLANGCI_LINT)) go install $(GOLANGCI_LINT_SOURCE)
 
 .PHONY: actionlint
 actionlint: ## Check the GitHub workflows
