@@ -18,6 +18,7 @@ func TestLog_ReportsOnlyPersistentRejections(t *testing.T) {
 		wrong := errors.New("the password is wrong")
 		sleep := func(d time.Duration) { <-time.After(d) }
 
+		first := time.Now()
 		log.Rejected("the lease", errors.New("an older one"))
 		sleep(authfail.Limit - time.Second)
 		log.Rejected("the lease", wrong)
@@ -27,7 +28,7 @@ func TestLog_ReportsOnlyPersistentRejections(t *testing.T) {
 		log.Rejected("reading Event Hubs", wrong)
 		log.Rejected("the lease", wrong)
 		require.ErrorIs(t, log.Err(), wrong)
-		require.ErrorContains(t, log.Err(), "the lease has been refused since 2000-01-01T00:00:00Z")
+		require.ErrorContains(t, log.Err(), "the lease has been refused since "+first.Format(time.RFC3339))
 		require.NotContains(t, log.Err().Error(), "reading Event Hubs")
 
 		log.Accepted("reading Event Hubs")
