@@ -68,6 +68,18 @@ func gateway() []Defect {
 		{"A sidecar serves a request that was recorded in the second of its start", []build.Edit{
 			edit(serve, "gateway.go", `Truncate(time.Second).Add(time.Second)`, `Truncate(time.Second)`),
 		}, Finder{serve, "TestGateway_RejectsRequestsSignedBeforeStart"}},
+		{"An error for HEAD has a content type, so that no .NET processor starts", []build.Edit{
+			edit(serve, "blob_response.go", `if r.Method != http.MethodHead {`, `if true {`),
+		}, Finder{serve, "TestDotNetReplay_FromStartToStop"}},
+		{"A checkpoint with only an offset sends .NET 5.11 to the first event", []build.Edit{
+			edit(serve, "blob_response.go", `record.NullableNumber(c.Position)`, `new(c.Position.SequenceNumber())`),
+		}, Finder{serve, "TestDotNetReplay_ResumesAtEachFormOfCheckpoint"}},
+		{"Without telemetry, .NET 5.11 cannot claim a partition with its own checkpoint", []build.Edit{
+			edit(serve, "sdk.go", `case is("net"), userAgent == "":`, `case is("net"):`),
+		}, Finder{serve, "TestDotNetReplay_ResumesAtEachFormOfCheckpoint"}},
+		{"A refused claim starts a .NET reader at its default position", []build.Edit{
+			edit(serve, "blob_client.go", `err = c.missingCheckpoint(group, id)`, `err = blobNotFound()`),
+		}, Finder{serve, "TestDotNetReplay_RefusedClaimStartsNoReader"}},
 		{"Strangers evict a request that has already arrived", []build.Edit{
 			edit("cmd/tenure/internal/limits", "gate.go", `socket, ok := a.conn.(syscall.Conn)`,
 				`socket, ok := any(nil).(syscall.Conn)`),
