@@ -83,6 +83,12 @@ type groupScope struct {
 func (a *app) withGroup(ctx context.Context, text string, work func(*groupScope) error) error {
 	return a.withAnyGroup(ctx, text, func(s *groupScope) error {
 		return s.find(work, func(all []*groups.Snapshot) error {
+			// If a program behind the gateway stops before its first checkpoint, its group has only a control. It is listed,
+			// so the operator must be able to delete it.
+			if slices.Contains(groupNames(all), s.group.String()) {
+				return work(s)
+			}
+
 			return inspect.Unknown("group", s.group.String(), "under "+a.etcd.Prefix, groupNames(all), inspect.ListGroups())
 		})
 	})

@@ -32,3 +32,17 @@ func TestGroupDelete_RequiresNoMembers(t *testing.T) {
 	r.require(t, exitOK)
 	require.Contains(t, r.stderr, `except for 1 key that is not a valid record: "`+foreign+`"`)
 }
+
+// A program behind the gateway has claimed partitions, and stopped before its first checkpoint, as in a failed
+// rehearsal. Only the name of its container remains.
+func TestGroupDelete_GroupWithOnlyAControl(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	const group = "ns.servicebus.windows.net/orders/rehearsal"
+	s.put("/tenure/v1/"+group+"/control/container", `{"name":"checkpoints"}`)
+	require.Contains(t, s.command("group", "list").stdout, group)
+
+	s.command("partition", "list", group).require(t, exitOK)
+	s.command("group", "delete", group).require(t, exitOK)
+	require.NotContains(t, s.command("group", "list").stdout, group)
+}
