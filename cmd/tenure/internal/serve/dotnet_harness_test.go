@@ -112,6 +112,11 @@ func (d *dotNet) setOwner(id, owner string) int {
 	got := d.send(request, append(headers, "x-ms-meta-ownerid: "+owner)...)
 	if etag := got.header.Get("ETag"); etag != "" {
 		d.etags[id] = strings.Trim(etag, `"`)
+
+		// .NET schedules its next renewal by this time.
+		modified, err := http.ParseTime(got.header.Get("Last-Modified"))
+		require.NoError(d.gateway, err)
+		require.WithinDuration(d.gateway, time.Now(), modified, dotNetRound)
 	}
 
 	return got.status

@@ -178,6 +178,23 @@ func TestDotNetReplay_MoveBeforeFirstCheckpointIsNoWarning(t *testing.T) {
 	})
 }
 
+// --start latest overrides the default position, so the move skips events after all.
+func TestDotNetReplay_MoveToGatewayWithStartLatestWarns(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		// Ann's gateway stores no start position.
+		ann := startDotNet(f.start("ann", "net"))
+		require.Equal(f, http.StatusCreated, ann.claim("0"))
+
+		// Bob's does, when he steals her partition.
+		f.options.Start = func(context.Context, tenure.Group, string) (tenure.Position, error) { return event(399), nil }
+		bob := startDotNet(f.start("bob", "net"))
+		bob.list()
+		require.Equal(f, http.StatusOK, bob.claim("0"))
+		require.Equal(f, 1, f.logs.FilterMessageSnippet("events may be skipped").Len())
+	})
+}
+
 func TestDotNetReplay_RequestsOfHosts(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {

@@ -391,3 +391,16 @@ func TestListCheckpoints_NeverOmitsOneWithoutOffset(t *testing.T) {
 		require.NoError(f, p.checkpoint("0", 5))
 	})
 }
+
+// Java asks whether a checkpoint exists before each write. That starts no reader, so a failed claim is no reason to
+// refuse it.
+func TestCheckpoint_IsMissingForJavaAfterFailedClaim(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.withSilentHub()
+		ann := f.start("ann", "java")
+
+		require.Nil(f, ann.tryClaim("0", "ann", nil))
+		require.Equal(f, http.StatusNotFound, ann.send("HEAD "+folder+"checkpoint/0").status)
+	})
+}
