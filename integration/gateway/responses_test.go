@@ -9,15 +9,16 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// These are all deliberate differences between the responses of Azurite and the gateway. Decision 72 has the evidence.
+// These are the deliberate differences between the responses of Azurite and the gateway. Decision 72 has the evidence.
 var (
 	// Fencing: a process cannot write the checkpoint of another one's partition, or release that partition.
 	fenced = difference{"200", "412 ConditionNotMet"}
 
 	// Refused claims: every SDK takes 412 for a lost claim, whereas after most other errors, Python reads the partition.
-	// A claim without a condition would overwrite any owner.
+	// A claim without a condition, or for any etag, would overwrite any owner.
 	lostFirstClaim     = difference{"409 BlobAlreadyExists", "412 ConditionNotMet"}
 	unconditionalClaim = difference{"201", "412 ConditionNotMet"}
+	claimForAnyETag    = difference{"200", "412 ConditionNotMet"}
 
 	// An ownership is deleted when it is released or its lease ends, whereas a blob would remain. So it is not listed,
 	// and a claim with its last etag must win, which the gateway cannot tell from a blob that has never existed.
@@ -37,6 +38,9 @@ var (
 	// Setting the metadata of a missing blob creates it. After a 404, the SDKs would do that in a second request.
 	createdByMetadata = difference{"404 BlobNotFound", "200"}
 
+	// The SDKs spell a group's names in different cases, and must share its records.
+	caseIsIgnored = difference{"404 BlobNotFound", "200"}
+
 	// Authentication: this is the code that Azure documents for a wrong signature.
 	wrongSignature = difference{"403 AuthorizationFailure", "403 AuthenticationFailed"}
 
@@ -52,6 +56,10 @@ var (
 	probeIsNotStored    = difference{"200", "404 BlobNotFound"}
 	probeIsAlwaysThere  = difference{"404 BlobNotFound", "202"}
 	otherPrefixIsEmpty  = difference{azurite: "Blobs/Blob"}
+
+	// A listing is flat, and has no later page at which to continue.
+	delimiterIsIgnored = difference{"Blobs/BlobPrefix", "Blobs/Blob, Blobs/Blob[2]"}
+	markerIsIgnored    = difference{gateway: "Blobs/Blob, Blobs/Blob[2]"}
 
 	// A checkpoint is a valid position, without other fields or placeholders. It has no etag.
 	onlyPositionIsKept    = difference{azurite: "X-Ms-Meta-Clientidentifier, X-Ms-Meta-Offset"}
@@ -166,6 +174,7 @@ func compareClaims(ann, bob twin) {
 
 	// Other claims have no condition, or no blob.
 	bob.differs(unconditionalClaim, "PUT "+ownership+"1", asBlockBlob, forBob)
+	bob.differs(claimForAnyETag, "PUT "+ownership+"1?comp=metadata", forBob, "If-Match: *")
 	bob.differs(createdByMetadata, "PUT "+ownership+"2?comp=metadata", forBob)
 	bob.differs(claimOfMissingBlob, "PUT "+ownership+"3?comp=metadata", forBob, ifOutdated)
 }
@@ -195,6 +204,7 @@ func compareCheckpoints(ann, bob twin) {
 	ann.same(200, "PUT "+metadata, atNumber, atOffset)
 	readInAllWays(200)
 	ann.same(416, "GET "+checkpoint, "x-ms-range: bytes=0-268435455")
+	ann.differs(caseIsIgnored, "HEAD /checkpoints/ns/hub/Positions/checkpoint/0")
 	ann.differs(readsAreUnconditional, "HEAD "+checkpoint, ifOutdated)
 
 	// Her next checkpoints lack a field.
@@ -231,6 +241,8 @@ func compareListings(ann twin) {
 	ann.same(200, "GET "+listURI+group+"checkpoint/1")
 	ann.same(200, "GET "+listURI+group+"checkpoint/&delimiter=/&maxresults=100")
 	ann.same(200, "GET "+containerURI+"&comp=list&prefix="+group+"checkpoint/")
+	ann.differs(delimiterIsIgnored, "GET "+listURI+group+"checkpoint&delimiter=/")
+	ann.differs(markerIsIgnored, "GET "+listURI+group+"checkpoint/&marker=z")
 	ann.differs(singlePage, "GET "+listURI+group+"checkpoint/&maxresults=1")
 
 	// Python claims one of the two partitions.
