@@ -242,3 +242,25 @@ func TestClaim_OwnUnfinishedClaimIsNoMove(t *testing.T) {
 		f.requireNoWarnings()
 	})
 }
+
+// This limit is documented. Bob cannot tell an unfinished claim from that of a gateway without --start.
+func TestClaim_WarnsAboutMoveAfterAnotherGatewaysFailedClaim(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		heal := f.withSilentHub()
+		ann := f.start("ann", "java")
+		bob := f.start("bob", "java")
+
+		// Bob lists Ann's claim while her gateway waits for the hub. The claim fails, so she reads nothing.
+		won := make(chan bool, 1)
+		go func() { won <- ann.tryClaim("0", "ann", nil) != nil }()
+		pass(time.Second / 2)
+		require.Equal(f, "ann", bob.list()["0"].OwnerID)
+		require.False(f, <-won)
+
+		// He becomes the partition's first reader.
+		heal()
+		bob.take("0")
+		require.Equal(f, 1, f.logs.FilterMessageSnippet("events may be skipped").Len())
+	})
+}
