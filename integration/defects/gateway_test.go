@@ -78,7 +78,7 @@ func gateway() []Defect {
 			edit(serve, "sdk.go", `case is("net"), userAgent == "":`, `case is("net"):`),
 		}, Finder{serve, "TestDotNetReplay_ResumesAtEachFormOfCheckpoint"}},
 		{"A refused claim starts a .NET reader at its default position", []build.Edit{
-			edit(serve, "blob_client.go", `err = c.missingCheckpoint(group, id)`, `err = blobNotFound()`),
+			edit(serve, "blob_client.go", `c.missingCheckpoint(group, id)`, `blobNotFound()`),
 		}, Finder{serve, "TestDotNetReplay_RefusedClaimStartsNoReader"}},
 		{"Strangers evict a request that has already arrived", []build.Edit{
 			edit("cmd/tenure/internal/limits", "gate.go", `socket, ok := a.conn.(syscall.Conn)`,
