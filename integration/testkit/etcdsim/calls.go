@@ -32,8 +32,10 @@ func (l *Link) invoke(
 	e.mu.Lock()
 	c.send(ToServer, func() {
 		e.serve(func() {
-			response, err := e.handle(request) // etcd's client does not change or reuse the request.
-			c.send(ToClient, func() { results <- result{response, err} })
+			// etcd's client does not change or reuse the request.
+			e.admit(ctx, e.machineFor(l), request, func(response proto.Message, err error) {
+				c.send(ToClient, func() { results <- result{response, err} })
+			})
 		})
 	})
 	e.mu.Unlock()
@@ -96,7 +98,7 @@ func (s *stream) SendMsg(message any) error {
 	s.connection.send(ToServer, func() {
 		switch r := message.(type) {
 		case *pb.LeaseKeepAliveRequest:
-			e.keepAlive(s, r)
+			e.admitKeepAlive(s, r)
 		case *pb.WatchRequest:
 			e.watch(s, r)
 		}

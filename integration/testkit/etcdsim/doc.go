@@ -23,6 +23,17 @@
 // The package does not simulate flow control, size limits, authentication, resetting the connection backoff, or
 // "no leader" errors. Requests wait for a leader instead.
 //
+// # Capacity
+//
+// After [Etcd.SetCapacity], all work takes turns on one CPU, and waits where it does in etcd 3.7:
+//
+//   - A write shares a sync of the log with others, and is applied in order, even if its caller has given up. The
+//     expiry of a lease is a write too.
+//   - A linearizable read waits until all committed writes are applied.
+//   - Lease renewals and serializable reads wait only for the CPU.
+//
+// Clients always have unlimited CPU time.
+//
 // The store conformance tests run against both etcdsim and an embedded etcd, to show that the two behave alike.
 //
 // It is for Tenure's own tests, and is not a supported API. Programs are tested with package

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 )
 
 // Etcd is a simulated etcd.
@@ -43,6 +44,11 @@ type Etcd struct {
 	staleUntil       time.Duration
 	noSpace          bool
 	leases           int64 // number of lease IDs assigned so far
+
+	machine  *machine // nil while etcd is infinitely fast
+	links    []*Link
+	isDown   bool
+	restores int64
 }
 
 // electionTimeout is the maximum time without a leader. A new leader also extends all leases by it.
@@ -90,7 +96,10 @@ func (e *Etcd) randomBelow(limit time.Duration) time.Duration {
 func (e *Etcd) Client(changes ...func(*clientv3.Config)) (*clientv3.Client, *Link) {
 	e.tb.Helper()
 	l := &Link{etcd: e, backoff: minBackoff, changed: make(chan struct{})}
-	l.change(l.connect)
+	l.change(func() {
+		e.links = append(e.links, l)
+		l.connect()
+	})
 	cfg := clientv3.Config{
 		Endpoints: []string{"http://sim:1"}, Logger: zap.NewNop(),
 		BackoffJitterFraction: 1e-9, // All randomness comes from the seed.
@@ -108,6 +117,40 @@ func (e *Etcd) Client(changes ...func(*clientv3.Config)) (*clientv3.Client, *Lin
 	context.AfterFunc(client.Ctx(), l.close)
 	e.tb.Cleanup(func() { _ = client.Close() })
 	return client, l
+}
+
+// Observer returns a client for the test itself, which neither [Etcd.Stop] nor [Etcd.SetCapacity] affects.
+func (e *Etcd) Observer() *clientv3.Client {
+	e.tb.Helper()
+	client, l := e.Client()
+	l.change(func() { l.isObserver = true })
+
+	return client
+}
+
+// Stop resets all connections, and refuses new ones until [Etcd.Start]. No lease expires in the meantime.
+func (e *Etcd) Stop() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	e.isDown = true
+	e.lessor.Demote()
+
+	for _, l := range e.links {
+		if !l.isObserver {
+			l.reset()
+		}
+	}
+}
+
+// Start starts etcd again after [Etcd.Stop]. All leases get their full TTL.
+func (e *Etcd) Start() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	e.isDown = false
+	e.raftTerm++
+	e.lessor.Promote(electionTimeout)
 }
 
 // MoveLeader triggers a leader election, during which requests wait. Until stale has passed after the election, the
@@ -192,9 +235,11 @@ func (e *Etcd) expire() {
 	for {
 		select {
 		case expired := <-e.lessor.ExpiredLeasesC():
+			e.mu.Lock()
 			for _, l := range expired {
-				e.Revoke(int64(l.ID))
+				e.admit(context.Background(), e.machine, &pb.LeaseRevokeRequest{ID: int64(l.ID)}, func(proto.Message, error) {})
 			}
+			e.mu.Unlock()
 		case <-e.stopped:
 			return
 		}

@@ -27,6 +27,7 @@ type Link struct {
 	cuts                [2]bool
 	delay               time.Duration
 	refused             bool
+	isObserver          bool
 	silentWatches       bool     // Watches receive no events.
 	reachesFormerLeader bool     // Lease renewals go to the former leader, while there is one.
 	held                []*event // deliveries that Cut is holding back
@@ -177,7 +178,7 @@ func (c *connection) end(err error) {
 func (l *Link) connect() {
 	c := &connection{link: l, lostAfter: forever, ended: make(chan struct{})}
 	l.connection = c
-	if l.refused {
+	if l.refused || (l.etcd.isDown && !l.isObserver) {
 		c.end(status.Error(codes.Unavailable, "connection refused"))
 		return
 	}

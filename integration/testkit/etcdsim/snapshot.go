@@ -6,26 +6,43 @@ import (
 )
 
 // Snapshot is the state of a simulated etcd at one moment: its keys with their revisions, and its leases.
-type Snapshot struct{ records *memory }
+type Snapshot struct {
+	records  *memory
+	revision int64
+	restores int64 // before it was taken
+}
 
 // Snapshot returns the current state.
 func (e *Etcd) Snapshot() Snapshot {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	return Snapshot{records: e.records.clone()}
+	return Snapshot{records: e.records.clone(), revision: e.kv.Rev(), restores: e.restores}
 }
 
-// Restore returns to a snapshot, as "etcdutl snapshot restore --bump-revision N --mark-compacted" does. Keys get their
-// old ModRevisions back, and leases their full TTL, but no revision is used twice.
+// Restore returns to a snapshot, with the bump that docs/etcd.md prescribes: a billion for each restore since the
+// snapshot was taken, including this one. Keys get their old ModRevisions back, and leases their full TTL.
 //
-// Unlike a real restore, it takes no time and closes no connection.
+// It takes no time and closes no connection. For the documented procedure, call [Etcd.Stop] a TTL earlier, and
+// [Etcd.Start] afterwards.
 func (e *Etcd) Restore(s Snapshot) {
+	e.mu.Lock()
+	earlier := e.restores - s.restores
+	e.mu.Unlock()
+
+	e.RestoreWithBump(s, (earlier+1)*1_000_000_000)
+}
+
+// RestoreWithBump is "etcdutl snapshot restore --bump-revision BUMP --mark-compacted". The bump is added to the
+// snapshot's revision, so one that is too small reuses revisions.
+func (e *Etcd) RestoreWithBump(s Snapshot, bump int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
+	e.restores++
+
 	// etcdutl raises the revision with an empty record, and marks everything before it as compacted.
-	bumped := e.kv.Rev() + 1_000_000_000
+	bumped := s.revision + bump
 	e.records = s.records.clone()
 	tx := e.records.BatchTx()
 	tx.UnsafePut(schema.Key, mvcc.RevToBytes(mvcc.Revision{Main: bumped}, mvcc.NewRevBytes()), []byte{})

@@ -30,16 +30,16 @@ func (e *Etcd) watch(s *stream, r *pb.WatchRequest) {
 		id, err := s.watching.Watch(context.Background(), mvcc.WatchID(create.GetWatchId()), create.GetKey(), end,
 			create.GetStartRevision(), v3rpc.FiltersFromRequest(create)...)
 		if err != nil {
-			s.respond(&pb.WatchResponse{
+			e.respondToWatch(s, &pb.WatchResponse{
 				Header: header, WatchId: -1, Canceled: true, CancelReason: err.Error(), Created: true,
 			})
 			return
 		}
-		s.respond(&pb.WatchResponse{Header: header, WatchId: int64(id), Created: true})
+		e.respondToWatch(s, &pb.WatchResponse{Header: header, WatchId: int64(id), Created: true})
 	case r.GetCancelRequest() != nil:
 		id := r.GetCancelRequest().GetWatchId()
 		if s.watching.Cancel(mvcc.WatchID(id)) == nil {
-			s.respond(&pb.WatchResponse{Header: header, WatchId: id, Canceled: true})
+			e.respondToWatch(s, &pb.WatchResponse{Header: header, WatchId: id, Canceled: true})
 		}
 	case r.GetProgressRequest() != nil:
 		s.watching.RequestProgressAll()
@@ -58,7 +58,7 @@ func (e *Etcd) sendEvents(s *stream) {
 			}
 			e.mu.Lock()
 			if !s.connection.link.silentWatches {
-				s.respond(&pb.WatchResponse{
+				e.respondToWatch(s, &pb.WatchResponse{
 					Header:  e.fillHeader(&pb.ResponseHeader{Revision: received.Revision}),
 					WatchId: int64(received.WatchID), Events: events,
 					CompactRevision: received.CompactRevision, Canceled: received.CompactRevision != 0,
