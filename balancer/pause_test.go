@@ -44,7 +44,7 @@ func TestPause_HoldsAcrossCrash(t *testing.T) {
 	})
 }
 
-// The store reclaims the partition after a lost lease, but the handler does not restart.
+// The partition is still assigned to the member after a lost lease, but the handler does not restart.
 func TestPause_RefusesRestartWithoutPlanner(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
 		var starts atomic.Int64

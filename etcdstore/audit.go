@@ -45,11 +45,19 @@ func (s *Store) Audit(ctx context.Context) error {
 		return err
 	}
 
-	return s.audit(ctx, term)
+	return s.audit(ctx, term, auditRecords)
 }
 
+// auditDepth is how closely an audit examines the records that are both on the lease and tracked by the store.
+type auditDepth int
+
+const (
+	auditKeys    auditDepth = iota // their keys are enough
+	auditRecords                   // it rereads those that a late copy of a claim may have replaced
+)
+
 // audit audits the lease of one term.
-func (s *Store) audit(ctx context.Context, term *lease.Term) error {
+func (s *Store) audit(ctx context.Context, term *lease.Term, depth auditDepth) error {
 	attached, err := s.attachedKeys(ctx, term)
 	if err != nil {
 		return err
@@ -64,7 +72,7 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 		}
 	}
 
-	all := s.differences(term, attached)
+	all := s.differences(term, attached, depth)
 	if len(all) == 0 {
 		return nil
 	}
@@ -182,7 +190,7 @@ type difference struct {
 
 // differences returns the ownership records that are either on the lease or tracked by the store, but not both, and any
 // that a claim or release without a response may have changed.
-func (s *Store) differences(term *lease.Term, attached [][]byte) (all []difference) {
+func (s *Store) differences(term *lease.Term, attached [][]byte, depth auditDepth) (all []difference) {
 	onLease := make(map[string]bool, len(attached))
 	for _, key := range attached {
 		if ownership, ok := s.session.Keys.OwnershipAtEnd(string(key)); ok {
@@ -200,7 +208,7 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 
 		// A delayed copy of a claim replaces a record without changing the list of keys. And a record whose release has
 		// failed is both on the lease and tracked.
-		mayBeOrphaned := known.late == term || known.claim.released
+		mayBeOrphaned := (depth == auditRecords && known.late == term) || known.claim.released
 		if !onLease[key] || mayBeOrphaned {
 			all = append(all, difference{key: key, checkpointKey: known.claim.checkpointKey, revision: known.revision})
 		}
@@ -227,11 +235,18 @@ func (s *Store) auditOn(term *lease.Term) {
 		return
 	}
 
+	// On a slow etcd, most members have resent a claim, and would reread their partitions for the life of the lease. But
+	// a late copy replaces a tracked record only after another client has deleted that, which the member's own audits find.
+	depth := auditRecords
+	if s.session.IsManaged() {
+		depth = auditKeys
+	}
+
 	s.audited = term
 	s.session.Go(func() {
 		ctx := s.session.Context()
 		for {
-			if err := s.audit(ctx, term); err != nil && ctx.Err() == nil && term.Err() == nil {
+			if err := s.audit(ctx, term, depth); err != nil && ctx.Err() == nil && term.Err() == nil {
 				s.session.Log.Warn("audit of the lease failed (will retry)", zap.Error(err))
 			}
 

@@ -15,12 +15,13 @@ import (
 )
 
 // reclaimedFor is how long the store reserves a reclaimed partition for its owner. It exceeds a load-balancing cycle of
-// the SDKs' Processors. A member of package balancer claims again as soon as trust is back.
+// the SDKs' Processors.
 const reclaimedFor = time.Minute
 
-// reclaim moves the store's ownership records to a new term's lease. cause is the reason the previous term ended. The
-// keeper calls it before it publishes the new term and before it revokes the old lease. The records may still be
-// attached to the old lease, because etcd resets all leases to their full TTL after an outage.
+// reclaim moves the store's records to a new term's lease, except for the ownerships of a member of package balancer.
+// cause is the reason the previous term ended. The keeper calls it before it publishes the new term and before it
+// revokes the old lease. The records may still be attached to the old lease, because etcd resets all leases to their
+// full TTL after an outage.
 //
 // The claims ended with their term, so no handler is running for these partitions. Their owners either release them or
 // claim them again. A new claim rereads the checkpoint, because another owner may have held the partition in between.
@@ -56,6 +57,18 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 		return nil
 	}
 
+	// A member claims each of its partitions again anyway, and its assignment reserves them until then. If a whole fleet
+	// moved its records first, a small etcd could be busy for long enough to end the new terms too, again and again.
+	if s.session.IsManaged() {
+		s.forgetBefore(term)
+		return nil
+	}
+
+	return s.reclaimOwnerships(ctx, term, cause)
+}
+
+// reclaimOwnerships is the part of reclaim that moves the ownership records.
+func (s *Store) reclaimOwnerships(ctx context.Context, term *lease.Term, cause error) error {
 	kept := 0
 	for {
 		attempts := s.newReclaims(term)

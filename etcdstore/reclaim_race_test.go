@@ -33,7 +33,7 @@ func TestReclaim_RetryAfterLostResponse(t *testing.T) {
 	d.breakConnection()
 
 	// An audit finds these records on the new lease, and must not take them for orphans. Then the reclaim is repeated.
-	require.NoError(t, d.audit(harness.Context(t), next))
+	require.NoError(t, d.audit(harness.Context(t), next, auditRecords))
 	require.NoError(t, d.reclaimOnto(harness.Context(t), next))
 	requireKept(t, d.Store, d.group, idsOf(won)...)
 
@@ -50,7 +50,7 @@ func TestReclaim_RetryAfterLostResponse(t *testing.T) {
 func TestReclaim_DropsStaleStateAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	d.Session().Manage() // An audit would notice the deletion below, and leave nothing to reclaim.
+	d.stopAudits(t) // An audit would notice the deletion below, and leave nothing to reclaim.
 	claim := d.own(t, "0")[0]
 	require.NoError(t, claim.Checkpoint(harness.Context(t), tenure.At(100)))
 	next := d.newTerm(t)
@@ -230,9 +230,20 @@ func startReclaimingStore(t *testing.T) (*distant, []*Claim) {
 	d := startDistant(t)
 
 	// The store's own lease stays valid, so its periodic audits would find that the records have left it.
-	d.Session().Manage()
+	d.stopAudits(t)
 
 	return d, d.own(t, harness.Partitions(20)...)
+}
+
+// stopAudits keeps the store from auditing its own lease. It must precede the first claim.
+func (d *distant) stopAudits(t *testing.T) {
+	t.Helper()
+	term := trustedTerm(t, d.session.Keeper)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.audited = term
 }
 
 // newTerm returns the term of a new lease.

@@ -42,7 +42,7 @@ func (e *OwnerInUseError) Error() string {
 func (e *OwnerInUseError) Is(target error) bool { return target == ErrOwnerInUse }
 
 // Presence keeps a member's record in etcd until the member leaves. When the store gets a new lease, it moves the
-// record there before it reclaims partitions, so that other members never see the partitions without their owner.
+// record there before any partition is claimed, so that other members never see the partitions without their owner.
 type Presence struct {
 	store *Store
 	group tenure.Group

@@ -105,10 +105,12 @@ func open(s *Session) *Session {
 func (s *Session) Context() context.Context { return s.lifetime }
 
 // Manage states that a member of package balancer runs the store. It must be called before the first claim, and cannot
-// be undone. The store then leaves three things to the member, which knows more about them:
+// be undone. The store then leaves four things to the member, which knows more about them:
 //
 //   - Audits. The member calls Store.Audit when that is likely to find something. The store itself audits only while an
 //     orphaned claim is possible.
+//   - Getting partitions back after a lost lease. Their records are deleted with that lease, and the member claims them
+//     again as fast as etcd allows.
 //   - Logging lost partitions.
 //   - The time limit of releases. They return as soon as their context is canceled, which the member does when its
 //     lease can no longer be trusted.

@@ -86,12 +86,7 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	owned := r.config.Ownership
 
 	if r.writing.Acquire(ctx, exclusive) != nil {
-		// The term has ended, so no request can succeed. But the member now forgets the partition. If the store did not
-		// know that, it would reclaim the partition on its next lease, and keep it from other members for a minute.
-		if release {
-			_ = owned.Release(ctx, tenure.Position{})
-		}
-
+		// The term has ended, so no request can succeed. The ownership is deleted with its lease.
 		return context.Cause(ctx)
 	}
 
