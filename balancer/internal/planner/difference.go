@@ -88,7 +88,7 @@ func isSameAssignment(stored, next groups.Assignment) bool {
 }
 
 // maxHandoverBytes limits the partition ids for which an assignment lists reasons, for gains and for losses. With more,
-// the assignment could exceed etcd's limit for a request. The reasons are informational.
+// the assignment could exceed etcd's limit for a request. Members work without them.
 const maxHandoverBytes = 128 << 10
 
 // handovers groups the partitions that move between the same owners for the same reason.
@@ -100,7 +100,10 @@ type handovers struct {
 }
 
 // handoverKey is a [groups.Handover] without its partitions.
-type handoverKey struct{ from, to, reason string }
+type handoverKey struct {
+	from, to, reason string
+	awaitRelease     bool
+}
 
 func (h *handovers) add(id string, key handoverKey) {
 	if h.index == nil {
@@ -111,7 +114,7 @@ func (h *handovers) add(id string, key handoverKey) {
 	if !known {
 		i = len(h.all)
 		h.index[key] = i
-		h.all = append(h.all, groups.Handover{From: key.from, To: key.to, Reason: key.reason})
+		h.all = append(h.all, groups.Handover{From: key.from, To: key.to, Reason: key.reason, AwaitRelease: key.awaitRelease})
 	}
 
 	h.all[i].Partitions = append(h.all[i].Partitions, id)
@@ -129,8 +132,10 @@ func (s *state) gains(ownerID string, partitions []int32) []groups.Handover {
 			continue
 		}
 
+		_, isPresent := s.group.Members[from]
+
 		var reason string
-		switch _, isPresent := s.group.Members[from]; {
+		switch {
 		case isPresent:
 			reason = "reassigned from " + from + ": " + s.reasonFor(id, from)
 		case s.isTaken(partition):
@@ -141,7 +146,7 @@ func (s *state) gains(ownerID string, partitions []int32) []groups.Handover {
 			reason = "it was unowned"
 		}
 
-		gains.add(id, handoverKey{from: from, reason: reason})
+		gains.add(id, handoverKey{from: from, reason: reason, awaitRelease: isPresent})
 	}
 
 	switch {
