@@ -38,7 +38,12 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 	// The rebalance delay saves moves. No partition that has had an owner waits for it.
 	soon := p.steadyAt(min(p.config.RebalanceDelay, maxUnownedDelay))
 	steadyAt := p.steadyAt(p.config.RebalanceDelay)
-	if len(p.assignments) > 0 && !p.assignsAll {
+	hasUnowned := len(p.assignments) > 0 && !p.assignsAll
+
+	// If most members were gone, the first to return may therefore have all partitions. If the others had to wait for the
+	// delay, it would do the work of the whole fleet until then.
+	isRecovering := now.Sub(p.awaitedAt) < p.config.RebalanceDelay
+	if hasUnowned || isRecovering {
 		steadyAt = soon
 	}
 
@@ -75,10 +80,17 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 	}
 
 	// After a long etcd outage, all members have lost their leases, and they come back one after the other. The first
-	// would be assigned the partitions of all the others, which are about to reclaim them. So if more members have left
-	// than remain, we wait for them for a moment.
-	if len(left) > len(members.present) && now.Before(soon) {
+	// would be assigned the partitions of all the others, which are about to claim them again. So if more members have
+	// left than remain, we wait for as long as they keep returning. If we stopped once half were back, those would get the
+	// partitions of the other half, and lose them a moment later.
+	mostHaveLeft := len(left) > len(members.present)
+	someAreMissing := p.awaitsReturn && len(left) > 0
+
+	p.awaitsReturn = (mostHaveLeft || someAreMissing) && now.Before(soon)
+	if p.awaitsReturn {
+		p.awaitedAt = now
 		due = soon
+
 		for _, id := range left {
 			members.absent[id] = true
 		}
