@@ -50,12 +50,12 @@ func TestMark_SharesTransactions(t *testing.T) {
 		<-time.After(time.Minute + time.Second)
 		require.LessOrEqual(t, sent.read().since(before).checkpoints, int64(12*4))
 
-		// Every partition was stored in the last interval, at a multiple of it on the clock, like those of other processes.
+		// Every partition was stored in the last interval, at one of the ten instants that all processes use.
 		last := f.mirror.Snapshot()
 		for _, id := range f.ids {
 			stored := last.Checkpoints[id].LastModifiedTime
 			require.Equal(t, time.Minute, stored.Sub(first.Checkpoints[id].LastModifiedTime), "partition %s", id)
-			require.Zero(t, stored.UnixNano()%int64(5*time.Second), "partition %s", id)
+			require.Zero(t, stored.UnixNano()%int64(5*time.Second/10), "partition %s", id)
 		}
 	})
 }

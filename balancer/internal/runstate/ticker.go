@@ -2,15 +2,15 @@ package runstate
 
 import (
 	"context"
+	"hash/crc32"
 	"sync"
 	"time"
 
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// Ticker stores the marks of many runs at the same instants, so that they share requests. The instants are multiples of
-// the interval on the wall clock, so the requests of different processes also share etcd's disk writes. The zero value
-// is ready to use.
+// Ticker stores the marks of many runs at the same instants, so that they share requests. The zero value is ready to
+// use.
 type Ticker struct {
 	runs sync.Map // of *Run
 }
@@ -21,12 +21,22 @@ func (t *Ticker) Add(r *Run) {
 	context.AfterFunc(r.owned, func() { t.runs.Delete(r) })
 }
 
-// Run stores marks until ctx is canceled. It then waits for the writes in flight, which are canceled with their runs.
-func (t *Ticker) Run(ctx context.Context, interval time.Duration) {
+// phases is the number of instants in each interval at which members store their marks. Members with the same phase
+// share etcd's disk writes. But if a whole fleet had the same one, renewals would wait behind all its checkpoints.
+const phases = 10
+
+// PhaseOf returns how long after each multiple of the interval a member stores its marks.
+func PhaseOf(ownerID string, interval time.Duration) time.Duration {
+	return interval / phases * time.Duration(crc32.ChecksumIEEE([]byte(ownerID))%phases)
+}
+
+// Run stores marks whenever the wall clock reaches a multiple of the interval plus the phase, until ctx is canceled. It
+// then waits for the writes in flight, which are canceled with their runs.
+func (t *Ticker) Run(ctx context.Context, interval, phase time.Duration) {
 	var writes sync.WaitGroup
 	defer writes.Wait()
 
-	untilNextTick := func() time.Duration { return interval - time.Duration(time.Now().UnixNano())%interval }
+	untilNextTick := func() time.Duration { return interval - time.Duration(time.Now().Add(-phase).UnixNano())%interval }
 
 	for retry.Sleep(ctx, untilNextTick()) == nil {
 		for key := range t.runs.Range {
