@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -16,14 +15,14 @@ import (
 // default owner id.
 var ErrAlreadyMember = errors.New("this process is already a member of the group")
 
-// CheckSiblings returns [ErrAlreadyMember] if a live member of the same process joined the group earlier, and one of
-// the two owner ids starts with defaultPrefix. If two members join concurrently, only the later one fails.
+// CheckSiblings returns [ErrAlreadyMember] if a live member of the same process joined the group earlier, with an
+// owner id that starts with prefix. If two members join concurrently, only the later one fails.
 //
 // A member that could not reach etcd when it left still has a record. So CheckSiblings waits until the other record is
 // deleted, or its lease is renewed.
 //
 // Errors: [ErrAlreadyMember]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) error {
+func (p *Presence) CheckSiblings(ctx context.Context, prefix string) error {
 	ctx, leave, err := p.store.Session.Enter(ctx)
 	if err != nil {
 		return err
@@ -33,7 +32,7 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 	samples := make(map[clientv3.LeaseID]*leaseSample)
 	pause := retry.NewBackoff(minPollPause, maxPollPause)
 	for {
-		siblings, err := p.siblings(ctx, defaultPrefix)
+		siblings, err := p.siblings(ctx, prefix)
 		if err != nil || len(siblings) == 0 {
 			return err
 		}
@@ -60,14 +59,8 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 }
 
 // siblings returns the owner ids of the records that CheckSiblings looks for, by lease.
-func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clientv3.LeaseID]string, error) {
-	// A member with an explicit id need not read the records of the whole group.
-	among := defaultPrefix
-	if strings.HasPrefix(p.ownerID, defaultPrefix) {
-		among = ""
-	}
-
-	found, err := p.store.Session.Txn.Get(ctx, p.store.Session.Keys.Key(p.group, record.KindMember, among),
+func (p *Presence) siblings(ctx context.Context, prefix string) (map[clientv3.LeaseID]string, error) {
+	found, err := p.store.Session.Txn.Get(ctx, p.store.Session.Keys.Key(p.group, record.KindMember, prefix),
 		clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
