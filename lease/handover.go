@@ -52,6 +52,8 @@ func (k *Keeper) attached() Dependent { //nolint:ireturn // The dependent is the
 // whether it published the term. ctx is canceled when the new term ends. cause is the reason the previous term ended,
 // or nil for the first term.
 func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
+	began := k.now()
+
 	// The order matters. After an outage, the dependent's keys may still exist on the old lease, because a new etcd leader
 	// extends all leases. If we revoked that lease first, we would delete them. If we published first, callers would use
 	// the new term while their keys are still on a lease that is not renewed.
@@ -60,7 +62,7 @@ func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
 	}
 
 	k.publish(t)
-	if err := k.revokeAll(ctx, t.id); err != nil {
+	if err := k.revokeAll(ctx, t.id, k.now()-began); err != nil {
 		k.log.Warn("old lease not revoked", zap.Error(err))
 	}
 
@@ -92,7 +94,8 @@ func (k *Keeper) reclaim(ctx context.Context, t *Term, cause error) bool {
 }
 
 // revokeAll revokes every lease except keep, and retries until ctx is canceled. Leases that it cannot revoke expire.
-func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
+// latency is that of a recent write, or 0.
+func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID, latency time.Duration) error {
 	k.mu.Lock()
 	ids := slices.DeleteFunc(slices.Clone(k.leases), func(id clientv3.LeaseID) bool { return id == keep })
 	k.mu.Unlock()
@@ -101,7 +104,7 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 
 	// There is rarely more than one lease, so they are revoked one after another.
 	for _, id := range ids {
-		if err := k.revoke(ctx, id); err != nil {
+		if err := k.revoke(ctx, id, latency); err != nil {
 			problems = append(problems, fmt.Errorf("lease: revoke %x; its keys stay until it expires: %w", int64(id), err))
 		}
 	}
@@ -110,8 +113,10 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 }
 
 // revoke revokes one lease. It retries transient failures until ctx is canceled.
-func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
-	return persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
+func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID, latency time.Duration) error {
+	wait := retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff)
+
+	return persistWithLatency(ctx, latency, wait, func(ctx context.Context) error {
 		// A lease that is gone counts as revoked: it has expired, or the response to an earlier attempt was lost.
 		err := k.etcd.revoke(ctx, id)
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {

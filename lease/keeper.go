@@ -279,7 +279,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 		return fmt.Errorf("lease: close: %w", context.Cause(cleanup))
 	}
 
-	return k.revokeAll(cleanup, clientv3.NoLease)
+	return k.revokeAll(cleanup, clientv3.NoLease, 0)
 }
 
 // run keeps a lease alive, and replaces it when it is lost, until ctx is canceled.

@@ -274,7 +274,7 @@ func (c *candidate) isDeadPredecessor(r lockRecord) bool {
 // revokeDeadPredecessors revokes their leases, and reports whether it revoked any. Leases that it cannot revoke expire.
 func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockRecord) (revoked bool) {
 	for _, r := range ahead {
-		if c.isDeadPredecessor(r) && c.keeper.revoke(ctx, r.lease) == nil {
+		if c.isDeadPredecessor(r) && c.keeper.revoke(ctx, r.lease, 0) == nil {
 			c.log.Info("lease of a dead predecessor revoked", zap.String("holder", r.Holder), leaseID(r.lease))
 			identity.ForgetLock(r.Lock)
 			revoked = true

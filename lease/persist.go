@@ -16,6 +16,7 @@ import (
 const (
 	minAttemptTimeout = time.Second
 	maxAttemptTimeout = 8 * time.Second
+	latencyFactor     = 4
 )
 
 // persist calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The
@@ -23,8 +24,17 @@ const (
 func persist(
 	ctx context.Context, wait *retry.Backoff, attempt func(context.Context) error, retriable func(error) bool,
 ) error {
+	return persistWithLatency(ctx, 0, wait, attempt, retriable)
+}
+
+// persistWithLatency is persist for a caller that has just measured etcd's latency. A busy etcd applies a write even if
+// it has timed out, so an attempt whose timeout is too short only adds to the load.
+func persistWithLatency(
+	ctx context.Context, latency time.Duration, wait *retry.Backoff, attempt func(context.Context) error,
+	retriable func(error) bool,
+) error {
 	last := tenure.ErrUnreachable
-	timeout := minAttemptTimeout
+	timeout := min(max(minAttemptTimeout, latencyFactor*latency), maxAttemptTimeout)
 
 	for {
 		bounded, cancel := context.WithTimeout(ctx, timeout)
