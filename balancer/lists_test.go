@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // changingList is a source whose list the test replaces.
@@ -152,5 +153,54 @@ func TestLists_DroppedPartitionDoesNotRestartAfterOutage(t *testing.T) {
 		<-time.After(time.Minute)
 		require.EqualValues(t, 1, starts.Load())
 		require.Equal(t, []string{"1"}, sortedPartitionsOf(f.mirror.Snapshot(), "a"))
+	})
+}
+
+func TestLists_HungSourceLeavesNoNewPartitionUnowned(t *testing.T) {
+	simulate(t, 4, func(_ *testing.T, f *fleet) {
+		// The source of b responds only once.
+		growing := newChangingSource(f.ids)
+		f.make("a", growing.list, idleHandler, listEvery(time.Second)).run()
+
+		hanging := make(scriptedSource)
+		f.make("b", hanging.list, idleHandler).run()
+		hanging.respond(f.ids...)
+		f.awaitBalanced(2)
+
+		added := time.Now()
+		growing.set(numbered(8))
+		f.await("all partitions are owned", func(s *groups.Snapshot) bool { return len(s.Ownerships) == 8 })
+		f.requireWithin(added, 3*time.Second)
+	})
+}
+
+func TestLists_EmptyFirstOneMovesNothing(t *testing.T) {
+	simulate(t, 8, func(t *testing.T, f *fleet) {
+		f.start("a", idleHandler)
+		f.plannerOf("")
+		b := f.start("b", idleHandler, graceOf(time.Minute))
+		before := f.awaitBalanced(2)
+
+		// The member restarts within its grace, and its cache takes a moment to fill.
+		b.leave()
+		cache := newChangingSource(nil)
+		time.AfterFunc(time.Second/2, func() { cache.set(f.ids) })
+		f.make("b", cache.list, idleHandler, graceOf(time.Minute)).run()
+
+		<-time.After(time.Minute)
+		require.Equal(t, 4, f.claims(before.Revision))
+	})
+}
+
+func TestLists_NewcomerWithEmptyOneMovesNothing(t *testing.T) {
+	simulate(t, 8, func(t *testing.T, f *fleet) {
+		f.start("a", idleHandler)
+		before := f.awaitBalanced(1)
+
+		f.make("b", Fixed(), idleHandler).run()
+		f.awaitMembers(2)
+
+		<-time.After(time.Minute)
+		require.Zero(t, f.claims(before.Revision))
 	})
 }

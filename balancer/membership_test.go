@@ -2,12 +2,15 @@ package balancer
 
 import (
 	"context"
+	"os"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -154,5 +157,36 @@ func TestJoin_AllowsDrainingPredecessor(t *testing.T) {
 		// It gets the partition after the drain.
 		close(finishDrain)
 		f.awaitOwned(second.OwnerID(), 1)
+	})
+}
+
+// If each member read the records of all others, the cost of a fleet's start would be quadratic.
+func TestJoin_DefaultOwnerIDReadsNoOtherMembers(t *testing.T) {
+	// Other tests in this process choose their owner IDs.
+	const isAlone = "TENURE_TEST_ALONE"
+	if os.Getenv(isAlone) == "" {
+		t.Parallel()
+		alone := testkit.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		alone.Env = append(os.Environ(), isAlone+"=1")
+		output, err := alone.CombinedOutput()
+		require.NoError(t, err, "%s", output)
+
+		return
+	}
+
+	inBubble(t, 1, func(t *testing.T, f *fleet) {
+		// A planner does read all members.
+		f.putForDeadProcess("planner", "current", `{"owner_id":"b"}`, time.Hour)
+
+		var events eventLog
+		client := f.connect(beforeEachRequest(func(request any) error {
+			read, _ := request.(*pb.RangeRequest)
+			assert.NotEqual(t, f.key("member", ""), string(read.GetKey()))
+
+			return nil
+		}))
+
+		f.makeWith(client, "", Fixed(f.ids...), idleHandler, recordIn(&events)).run()
+		events.await(t, EventJoined, 1)
 	})
 }

@@ -170,3 +170,70 @@ func TestRebalanceDelay_DoesNotApplyIfOnlyOwnerIsDrained(t *testing.T) {
 		f.requireWithin(drained, 100*time.Millisecond)
 	})
 }
+
+// The first member gets all partitions, because they have had owners. The others relieve it as they join.
+func TestRebalanceDelay_DoesNotApplyWhenStoppedFleetStarts(t *testing.T) {
+	simulate(t, 32, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		startFour := func() {
+			for range 4 {
+				f.start(memberName(len(f.members)), idleHandler, longRebalanceDelay)
+				<-time.After(time.Second)
+			}
+		}
+
+		startFour()
+		f.awaitBalanced(4)
+		f.requireAllLeaveCleanly()
+		<-time.After(time.Hour)
+
+		startFour()
+		require.Len(t, owners(f.mirror.Snapshot()), 4)
+
+		// A later join waits as usual.
+		<-time.After(time.Minute)
+		f.start("late", idleHandler, longRebalanceDelay)
+		<-time.After(20 * time.Second)
+		require.Len(t, owners(f.mirror.Snapshot()), 4)
+	})
+}
+
+func TestRebalanceDelay_DoesNotApplyAfterOutage(t *testing.T) {
+	simulate(t, 32, func(_ *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		_, first := f.startOnOwnLink(idleHandler, withoutLog, longRebalanceDelay)
+		client, others := f.simulated.Client()
+		for _, id := range []string{"b", "c", "d"} {
+			f.makeWith(client, id, Fixed(f.ids...), idleHandler, withoutLog, longRebalanceDelay).run()
+		}
+
+		f.awaitBalanced(4)
+		first.Refuse()
+		others.Refuse()
+		<-time.After(time.Minute)
+
+		// One member returns early, and gets everything.
+		first.Heal()
+		f.awaitOwned("a", 32)
+
+		healed := time.Now()
+		others.Heal()
+		f.awaitBalanced(4)
+		f.requireWithin(healed, 5*time.Second)
+	})
+}
+
+// The only member has run out of memory, and restarts with a lower capacity. It finds its old assignment.
+func TestCapacity_AppliesBeforeFirstPlan(t *testing.T) {
+	simulate(t, 16, func(t *testing.T, f *fleet) {
+		crashed, link := f.startOnOwnLink(idleHandler, withoutLog)
+		f.awaitOwned("a", 16)
+		link.Refuse()
+		crashed.leave()
+		before := f.awaitUnowned()
+
+		f.start("a", idleHandler, func(o *Options) { o.Capacity = 2 })
+		<-time.After(time.Minute)
+		require.Equal(t, 2, f.claims(before.Revision))
+	})
+}

@@ -55,6 +55,9 @@ func TestCheckpoint_UnacknowledgedOneDoesNotCount(t *testing.T) {
 	for name, lost := range map[string]etcdsim.Direction{"request": etcdsim.ToServer, "response": etcdsim.ToClient} {
 		for _, concurrency := range []int{1, 8} {
 			subtest(t, name+"/"+strconv.Itoa(concurrency), func(t *testing.T, w *world) {
+				// Times count from the phase at which a process with this owner ID stores its checkpoints.
+				pass(3500 * time.Millisecond)
+
 				// The checkpoint at 15 s covers 70 events, and the next one would cover 140.
 				s, _ := steady(72*time.Millisecond, keys(50))
 				p := w.start(s, w.repeatsAtMost(100), options{

@@ -3,6 +3,8 @@ package job
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -164,5 +166,32 @@ func TestRun_RepeatedPositionDoesNotResetCrashes(t *testing.T) {
 			last = f.startCrashing("p"+strconv.Itoa(crashes), handler, maxAttempts(3))
 		}
 		require.Len(t, last.failed(), 1)
+	})
+}
+
+// After a lost lease, a process's parts have no owner for a moment. That is no crash, and no other process takes them.
+func TestCrashes_RestartOfEtcdDoesNotCount(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		var calls tally
+		start := func(id string) *process {
+			return f.start(id, Whole(func(ctx context.Context, part Part) error {
+				calls.add(id + "/" + part.ID)
+				return work(ctx, time.Minute)
+			}), maxAttempts(1), parallelism(4))
+		}
+
+		a := start("a")
+		b := start("b")
+		f.awaitOwned(4)
+		<-time.After(time.Second)
+
+		f.sim.Stop()
+		<-time.After(13 * time.Second)
+		f.sim.Start()
+
+		// Each part was interrupted once, and then done by the same process.
+		require.NoError(t, a.result())
+		require.NoError(t, b.result())
+		require.Equal(t, []int{2, 2, 2, 2}, slices.Collect(maps.Values(calls.all())))
 	})
 }

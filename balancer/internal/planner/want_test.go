@@ -361,7 +361,9 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 			"a": {Partitions: []string{}, Losses: handovers{{To: "b", Reason: reason, Partitions: []string{"0"}}}},
 			"b": {
 				Partitions: []string{"0", "1"},
-				Gains:      handovers{{From: "a", Reason: "reassigned from a: " + reason, Partitions: []string{"0"}}},
+				Gains: handovers{
+					{From: "a", Reason: "reassigned from a: " + reason, Partitions: []string{"0"}, AwaitRelease: true},
+				},
 			},
 		}
 	}
