@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/retry"
@@ -43,7 +44,7 @@ type Replica struct {
 // precedence. After Stop or Crash, the name can be used again, as by a process that restarts.
 //
 // If run returns an error, the test fails, unless the replica has crashed or the error says only that ctx was
-// canceled.
+// canceled. That includes the [tenure.ErrOutcomeUnknown] of a call that the cancellation has cut short.
 func (e *Etcd) Go(name string, run func(ctx context.Context, client *clientv3.Client) error) *Replica {
 	e.tb.Helper()
 
@@ -61,7 +62,7 @@ func (e *Etcd) Go(name string, run func(ctx context.Context, client *clientv3.Cl
 		defer close(r.returned)
 
 		err := run(ctx, r.client)
-		isExpected := retry.IsOnlyCancellation(ctx, err) || r.connected.Err() != nil
+		isExpected := isCleanStop(ctx, err) || r.connected.Err() != nil
 		if !isExpected {
 			e.tb.Errorf("tenuretest: replica %q has failed: %v", name, err)
 			e.fail(fmt.Errorf("replica %q has failed", name))
@@ -69,6 +70,12 @@ func (e *Etcd) Go(name string, run func(ctx context.Context, client *clientv3.Cl
 	}()
 
 	return r
+}
+
+// isCleanStop reports whether a replica's result says no more than that it was stopped.
+func isCleanStop(ctx context.Context, err error) bool {
+	wasCutShort := errors.Is(err, ctx.Err()) && retry.IsOnly(err, ctx.Err(), tenure.ErrOutcomeUnknown)
+	return wasCutShort || retry.IsOnlyCancellation(ctx, err)
 }
 
 // Stop cancels the replica's context, as SIGTERM would, and waits until its function has returned. A member drains,

@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/consumertest"
 	"github.com/tenure-go/tenure/consumer/tenuretest"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
@@ -333,4 +334,35 @@ func TestGo_ReportsFailureThatIsJoinedWithCancellation(t *testing.T) {
 	})
 
 	require.Contains(t, test.reportOf(replica.Stop), "40 events are lost")
+}
+
+// A replica that makes the four calls returns the error of the one that Stop has cut short.
+func TestGo_AcceptsCallThatStopHasCanceled(t *testing.T) {
+	t.Parallel()
+	test := &failingTest{TB: t}
+	etcd := tenuretest.Start(test, &tenuretest.Options{LeaseTTL: time.Minute})
+	group := tenure.NewGroup("orders", "billing")
+
+	// Most stops fall into a request, but not all.
+	for range 5 {
+		writing := make(chan struct{})
+		replica := etcd.Go("a", func(ctx context.Context, client *clientv3.Client) error {
+			store, err := etcdstore.NewCheckpointStore(ctx, client, nil)
+			time.AfterFunc(20*time.Millisecond, func() { close(writing) })
+			if err != nil {
+				return err
+			}
+			defer func() { _ = store.Close(ctx) }()
+
+			_, err = store.ClaimOwnership(ctx, []tenure.Ownership{{Group: group, PartitionID: "0", OwnerID: "a"}})
+			for n := int64(0); err == nil; n++ {
+				err = store.UpdateCheckpoint(ctx, tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(n)})
+			}
+
+			return err
+		})
+
+		<-writing
+		require.Empty(t, test.reportOf(replica.Stop))
+	}
 }
