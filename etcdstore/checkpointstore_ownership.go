@@ -50,6 +50,16 @@ func (o *processorOwnership) isValidFor(owner string) bool {
 	return o.claim != nil && o.claim.Err() == nil && o.claim.Record().OwnerID == owner
 }
 
+// canBeConfirmed reports whether a read is enough to renew a valid claim.
+func (o *processorOwnership) canBeConfirmed() bool {
+	// If the store has claimed the partition again by itself, prepareStart has not seen the checkpoint, which may have been
+	// deleted in the meantime.
+	wasGranted := o.returned == o.claim.FencingToken()
+
+	// Others may have seen an overdue ownership expire. Its renewal changes the ETag, so that their claims lose.
+	return wasGranted && !o.isOverdue()
+}
+
 // matches reports whether the Processor may know the claim by an ETag: it is the one that its own latest claim
 // returned, or a later one from a listing.
 func (o *processorOwnership) matches(etag string) bool {
@@ -303,8 +313,7 @@ func (cs *CheckpointStore) batches(ownerships []tenure.Ownership) map[processorB
 		case o.OwnerID == "" && own.isKnownBy(o.ETag):
 			// The store may have claimed the partition again since the Processor got this ETag.
 			o.ETag = own.claim.Record().ETag
-		case cs.isGateway && isValid && !own.isOverdue():
-			// Others may have seen an overdue ownership expire. Its renewal changes the ETag, so that their claims lose.
+		case cs.isGateway && isValid && own.canBeConfirmed():
 			b.kind = batchConfirm
 		}
 

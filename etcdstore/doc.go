@@ -68,8 +68,8 @@
 //   - etcd does not respond, has no leader or is out of space: calls log the reason and retry until their context is
 //     canceled.
 //   - [tenure.ErrCorruptRecord]: a record cannot be decoded. The error names it. Valid records are still returned.
-//   - etcd is restored from a snapshot: use "etcdutl snapshot restore --bump-revision N --mark-compacted". Otherwise
-//     old fences can become valid again.
+//   - etcd is restored from a snapshot: follow docs/etcd.md, which keeps etcd down for a TTL and raises its revision.
+//     Otherwise a partition can have two owners, and old fences can become valid again.
 //
 // In the repository, docs/design.md states the guarantees and docs/wire-format.md specifies the records. To read the
 // implementation, start with claim.go, checkpoint.go and release.go.
