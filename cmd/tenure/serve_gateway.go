@@ -28,6 +28,9 @@ import (
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
+// createKey is the command that creates a sidecar's key. Only that key keeps other users of the machine out.
+const createKey = "(umask 077; openssl rand -base64 32 > key)"
+
 // minKeyBytes is the shortest account key that the gateway accepts.
 const minKeyBytes = 16
 
@@ -77,7 +80,7 @@ func (f *gatewayFlags) check(p *problems) {
 		p.only("for --blob-listen", "account-key-file")
 	} else {
 		p.wantf(len(f.program) == 0, "--blob-listen cannot be combined with a program, which gets its own port and key")
-		p.wantf(f.keyFile != "", "--blob-listen needs --account-key-file; to create one: openssl rand -base64 32 > key")
+		p.wantf(f.keyFile != "", "--blob-listen needs --account-key-file; to create one: %s", createKey)
 	}
 
 	f.checkVariables(p)
@@ -152,7 +155,7 @@ func readAccountKey(file string) ([]byte, error) {
 	key, err := base64.StdEncoding.DecodeString(trim.Space(string(text)))
 	if err != nil || len(key) < minKeyBytes {
 		return nil, problem.Misuse(fmt.Sprintf("--account-key-file must contain at least %d bytes in base64", minKeyBytes),
-			"To create a key: openssl rand -base64 32 > key")
+			"To create a key: "+createKey)
 	}
 
 	return key, nil

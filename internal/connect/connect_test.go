@@ -104,6 +104,8 @@ func TestOpen_RejectsInvalidSettings(t *testing.T) {
 	}
 	_, err = open(t, connect.Settings{Endpoints: []string{"http://a:1", "https://b:1"}})
 	requireProblem(t, err, tenure.ErrInvalidArgument, "mix")
+	_, err = open(t, connect.Settings{Endpoints: []string{"http://a:1", "HTTPS://b:1"}})
+	requireProblem(t, err, tenure.ErrInvalidArgument, "mix")
 	_, err = open(t, connect.Settings{Endpoints: one, CACert: filepath.Join(t.TempDir(), "absent.pem")})
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, "absent.pem")

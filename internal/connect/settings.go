@@ -148,7 +148,7 @@ func (s Settings) Secrets() []string {
 
 // isTLS reports whether an endpoint's scheme requires TLS.
 func isTLS(endpoint string) bool {
-	return strings.HasPrefix(endpoint, "https://") || strings.HasPrefix(endpoint, "unixs:")
+	return strings.HasPrefix(strings.ToLower(endpoint), "https://") || strings.HasPrefix(endpoint, "unixs:")
 }
 
 // password returns the user's current password.

@@ -23,8 +23,11 @@ const (
 	// keyKinds matches the names of keys that are always secret, unlike a sort key or a partition key.
 	keyKinds = `(?:access|account|api|secret|private)[_-]?key`
 
+	// queryKeys matches any name of a key in a URL's query, such as Google's "key" or Azure's "subscription-key".
+	queryKeys = `[?&][\w.-]*key`
+
 	// inSetting matches NAME=VALUE in a connection string or a query.
-	inSetting = `(?:` + keyKinds + `|signature|\bsig|password|passwd|passphrase|pwd|secret|token) *= *` +
+	inSetting = `(?:` + keyKinds + `|` + queryKeys + `|signature|\bsig|password|passwd|passphrase|pwd|secret|token) *= *` +
 		`(?:\\?"([^"\\]+)|\\?'([^"'\\]+)|([^\s;&"'\\]+))`
 
 	// inURL matches the password in a URL, up to the last "@". Errors mostly quote a URL because a "/" or an "@" in it is

@@ -90,6 +90,8 @@ func TestText_RedactsUnusualSpellings(t *testing.T) {
 		"postgres://ann@server:123456@db/shop":        "postgres://ann@server:***@db/shop",
 		"Server=db;User Id=ann;Password = sesame;A=1": "Server=db;User Id=ann;Password = ***;A=1",
 		"https://api.example/v1?api-key=sesame&a=1":   "https://api.example/v1?api-key=***&a=1",
+		"https://api.example/v1?key=sesame":           "https://api.example/v1?key=***",
+		"https://api/v1?a=1&subscription-key=sesame":  "https://api/v1?a=1&subscription-key=***",
 	} {
 		require.Equal(t, want, Text(text))
 	}
