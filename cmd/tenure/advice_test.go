@@ -23,14 +23,14 @@ import (
 
 // notRunHere returns the commands or texts of the advice that [TestAdvice_CommandsWork] omits, with the reasons.
 func notRunHere() map[string]string {
-	const inDeploy = "only integration/deploy has etcdctl; see its TestAdvice_EtcdctlCommandsWork"
+	const inDeploy = "it needs etcdctl; see TestAdvice_EtcdctlCommandsWork in integration/deploy"
 
 	return map[string]string{
-		"etcdctl compact":                   inDeploy,
-		"etcdctl defrag --cluster":          inDeploy,
-		"etcdctl alarm disarm":              inDeploy,
-		"etcdctl alarm list":                inDeploy,
-		"etcdctl endpoint status --cluster": inDeploy,
+		"etcdctl compact":                       inDeploy,
+		"ETCDCTL_ENDPOINTS=NODE etcdctl defrag": inDeploy,
+		"etcdctl alarm disarm":                  inDeploy,
+		"etcdctl alarm list":                    inDeploy,
+		"etcdctl endpoint status --cluster":     inDeploy,
 
 		"Pause these partitions, run the command again for them, and resume them:": "see TestRewrite_AgainstBusyOwner",
 

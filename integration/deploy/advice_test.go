@@ -32,10 +32,10 @@ func TestAdvice_EtcdctlCommandsWork(t *testing.T) {
 		return string(output), err
 	}
 
-	// follow runs the commands that tenure advises, in their order.
+	// follow runs the commands that tenure advises, in their order. This etcd has only one node.
 	follow := func(count int, args ...string) {
 		output, _ := run(tenure, args...) // It may report the problem with its exit status too.
-		advised := regexp.MustCompile(`(?m)^ +etcdctl (.*)$`).FindAllStringSubmatch(output, -1)
+		advised := regexp.MustCompile(`(?m)^ +(?:ETCDCTL_ENDPOINTS=NODE )?etcdctl (.*)$`).FindAllStringSubmatch(output, -1)
 		require.Len(t, advised, count, output)
 
 		for _, line := range advised {

@@ -115,7 +115,12 @@ func NoSpace(revision int64) *problem.Error {
 		// Without --physical, etcdctl returns before the history is gone, and a defragmentation may free nothing.
 		Do: advice.Run("Raise etcd's --quota-backend-bytes, or discard its history:", "etcdctl compact", number).
 			With("--physical"),
-		More: []advice.Advice{advice.Run("Then free the space:", "etcdctl defrag --cluster"), disarm()},
+		More: []advice.Advice{
+			// If the leader takes longer than a TTL, all leases expire. "defrag --cluster" would include it.
+			advice.Run("Then free the space on one node at a time, and transfer leadership before the leader's turn:",
+				"ETCDCTL_ENDPOINTS=NODE etcdctl defrag").With("--command-timeout", "10m"),
+			disarm(),
+		},
 	}
 }
 
