@@ -1,0 +1,189 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
+	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/identity"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// fleet is the members of one group. It observes their handlers, because a watch would add to etcd's load.
+type fleet struct {
+	t        *testing.T
+	etcd     *etcdsim.Etcd
+	capacity etcdsim.Capacity // of the case
+	links    []*etcdsim.Link  // one for each member
+	requests requests
+	source   balancer.Source
+
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu        sync.Mutex
+	handled   map[string]*balancer.Partition // by ID
+	shares    map[string]int                 // running handlers, by owner ID
+	starts    int
+	countedAt time.Time // when the counts were reset
+	changedAt time.Time // when a handler last started or returned
+}
+
+func newFleet(t *testing.T, capacity etcdsim.Capacity) *fleet {
+	t.Helper()
+
+	ids := make([]string, partitions)
+	for i := range ids {
+		ids[i] = strconv.Itoa(i)
+	}
+
+	// Otherwise each member would sort them.
+	slices.Sort(ids)
+
+	f := &fleet{
+		t:         t,
+		etcd:      etcdsim.New(t, rand.Uint64()),
+		capacity:  capacity,
+		source:    balancer.Fixed(ids...),
+		handled:   make(map[string]*balancer.Partition),
+		shares:    make(map[string]int),
+		countedAt: time.Now(),
+	}
+
+	f.ctx, f.cancel = context.WithCancel(t.Context())
+
+	return f
+}
+
+// start starts further members, each with its own client.
+func (f *fleet) start(count int) {
+	for range count {
+		client, link := f.etcd.Client(f.requests.intercept)
+		f.links = append(f.links, link)
+
+		owner := fmt.Sprintf("billing-7d9f8b6c5-%08x", rand.Uint32())
+		member, err := balancer.New(client, tenure.NewGroup("orders", "billing"), f.source, f.handlerOf(owner),
+			&balancer.Options{
+				OwnerID:  owner,
+				LeaseTTL: defaults.MinLeaseTTL,
+				Logger:   zap.NewNop(),
+				Driver:   &driver.Config{Clock: testkit.Clock(), Lock: new(identity.Lock)},
+			})
+		require.NoError(f.t, err)
+
+		f.running.Go(func() {
+			// On an overloaded etcd, a member may fail to leave cleanly.
+			err := member.Run(f.ctx)
+			assert.Error(f.t, f.ctx.Err(), "%s has ended by itself: %v", owner, err)
+		})
+	}
+}
+
+func (f *fleet) stop() {
+	f.etcd.SetCapacity(etcdsim.Capacity{CPUs: 100})
+	f.cancel()
+	f.running.Wait()
+}
+
+func (f *fleet) handlerOf(owner string) balancer.Handler {
+	return func(ctx context.Context, p *balancer.Partition) error {
+		f.handlerStarted(owner, p)
+		defer f.handlerReturned(owner, p)
+
+		<-ctx.Done()
+
+		return nil
+	}
+}
+
+func (f *fleet) handlerStarted(owner string, p *balancer.Partition) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.handled[p.ID()] != nil {
+		f.t.Errorf("%s starts a second handler of partition %s", owner, p.ID())
+	}
+
+	f.handled[p.ID()] = p
+	f.shares[owner]++
+	f.starts++
+	f.changedAt = time.Now()
+}
+
+func (f *fleet) handlerReturned(owner string, p *balancer.Partition) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	delete(f.handled, p.ID())
+	f.shares[owner]--
+	f.changedAt = time.Now()
+}
+
+// markPositions gives each running handler a new position once per checkpoint interval.
+func (f *fleet) markPositions() {
+	for n := int64(1); retry.Sleep(f.ctx, defaults.CheckpointInterval) == nil; n++ {
+		f.mu.Lock()
+		handled := slices.Collect(maps.Values(f.handled))
+		f.mu.Unlock()
+
+		for _, p := range handled {
+			p.Mark(tenure.At(n))
+		}
+	}
+}
+
+func (f *fleet) resetCounts() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.requests.claims.Store(0)
+	f.starts = 0
+	f.countedAt = time.Now()
+}
+
+// settle waits until the given number of members handle even shares of all partitions, and no handler has started or
+// returned for a quiet period. It gives up after two minutes.
+func (f *fleet) settle(size int, quiet time.Duration) Result {
+	deadline := time.Now().Add(2*time.Minute + quiet)
+
+	for {
+		result := f.result(size, quiet)
+		if result.IsSettled || time.Now().After(deadline) {
+			return result
+		}
+
+		<-time.After(50 * time.Millisecond)
+	}
+}
+
+func (f *fleet) result(size int, quiet time.Duration) Result {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	shares := slices.Collect(maps.Values(f.shares))
+	isEven := len(shares) == size && slices.Max(shares)-slices.Min(shares) <= 1
+
+	return Result{
+		IsSettled: isEven && len(f.handled) == partitions && time.Since(f.changedAt) >= quiet,
+		Time:      f.changedAt.Sub(f.countedAt),
+		Claims:    float64(f.requests.claims.Load()) / partitions,
+		Starts:    float64(f.starts) / partitions,
+	}
+}
