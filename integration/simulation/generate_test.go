@@ -126,7 +126,7 @@ func (g *generator) someChanges() []string { return some(g, 2, "join", "stop", "
 
 func (g *generator) someEtcdFaults(n int) []string {
 	return some(g, n, "cut", "cut", "cut", "cut all", "leader", "compact", "no space", "revoke", "delete record",
-		"lose leases", "suspend", "suspend", "clock jump", "block log", "hang")
+		"lose leases", "suspend", "suspend", "clock jump", "block log", "hang", "slow etcd")
 }
 
 func (g *generator) someControls() []string { return some(g, 2, "pause", "pin", "drain", "cordon") }
@@ -276,7 +276,7 @@ func (g *generator) aroundProcessors() {
 	g.moments = []string{"ownership/", "ownership/", "checkpoint/"}
 	g.lengths = []duration{second / 2, 4 * second, 12 * second, 25 * second, 80 * second}
 	g.actions = slices.Concat([]string{"cut", "cut"}, g.someChanges(),
-		some(g, 3, "cut all", "leader", "compact", "no space", "hang", "add", "clock jump", "restore etcd"),
+		some(g, 3, "cut all", "leader", "compact", "no space", "hang", "add", "clock jump", "restore etcd", "slow etcd"),
 		some(g, 1, "rewind"))
 }
 
@@ -532,8 +532,11 @@ func (g *generator) vary(s step) step {
 		s.For = min(s.For, 25*second)
 		s.On = maybe(g, 2, s.On, "planner")
 
-	case "no space", "suspend", "leader":
+	case "no space", "suspend", "leader", "slow etcd":
 		s.For = min(s.For, 25*second)
+
+	case "restore etcd":
+		s.How = maybe(g, 2, "twice", "hasty")
 
 	case "restore":
 		// A part that is still open would simply repeat its steps.

@@ -46,6 +46,7 @@ func actions() map[string]action {
 		"leader":        (*world).moveLeader,
 		"compact":       func(w *world, _ step) { w.etcd.Compact() },
 		"no space":      (*world).runOutOfSpace,
+		"slow etcd":     (*world).slowEtcd,
 		"revoke":        (*world).revoke,
 		"delete record": (*world).deleteRecord,
 		"lose leases":   (*world).loseLeases,
@@ -94,6 +95,8 @@ func variantsOf(action string) []string {
 		return []string{"requests", "responses", "refused", "reset", "slow", "watches"}
 	case "unlist":
 		return []string{"all"}
+	case "restore etcd":
+		return []string{"twice", "hasty"}
 	case "truncate":
 		return []string{"after outage", "with owner"}
 	case "reset":
@@ -411,6 +414,22 @@ func (w *world) runOutOfSpace(s step) {
 	w.etcd.SetNoSpace(w.outOfSpace > 0)
 }
 
+// slowEtcd leaves the fleet so little of etcd's CPU that a write takes 5 to 200 ms of it. Requests then queue up, and
+// are applied long after their callers have given up.
+func (w *world) slowEtcd(s step) {
+	if w.isSlow {
+		return
+	}
+
+	w.isSlow = true
+	defer func() { w.isSlow = false }()
+
+	w.disturbAll(s.For.get())
+	w.etcd.SetCapacity(etcdsim.Capacity{CPUs: 0.05 / float64(1+s.N*s.N), Sync: w.upTo(300 * time.Millisecond)})
+	w.sleep(s.For.get())
+	w.etcd.SetCapacity(etcdsim.Capacity{CPUs: 4})
+}
+
 // surprise records that another client takes the partitions of the processes with a name.
 func (w *world) surprise(name string, unnoticed time.Duration) {
 	for _, p := range w.processes {
@@ -498,7 +517,8 @@ func (w *world) loseLeases(s step) {
 func (s scenario) permitsRestoreOfEtcd() bool {
 	return !s.hasGroup(kindJob) && !s.hasGroup(kindPlain) && !s.hasGroup(kindCallers) &&
 		!s.has("pause", "pin", "drain", "cordon", "reset", "retry", "skip", "rewind", "lose leases", "delete record",
-			"repeat", "expire", "truncate", "recreate", "restore", "restore both", "empty database", "compact", "leader")
+			"repeat", "expire", "truncate", "recreate", "restore", "restore both", "empty database", "compact", "leader",
+			"slow etcd")
 }
 
 // restoreEtcd takes a backup of etcd, and later restores it.
@@ -514,9 +534,32 @@ func (w *world) restoreEtcd(s step) {
 	backup := w.etcd.Snapshot()
 	w.sleep(s.For.get())
 
-	w.rolledBack.add(takenAt, s.For.get())
+	switch s.How {
+	case "hasty":
+		w.restoreHastily(backup, takenAt)
+	case "twice":
+		w.restoreAsDocumented(backup, takenAt)
+		w.restoreAsDocumented(backup, takenAt)
+	default:
+		w.restoreAsDocumented(backup, takenAt)
+	}
+}
+
+// restoreAsDocumented keeps etcd down for a TTL. No process has an excuse for a handler that is still running then.
+func (w *world) restoreAsDocumented(backup etcdsim.Snapshot, takenAt time.Duration) {
+	w.disturbAll(w.leaseTTL() + auditInterval)
+	w.etcd.Stop()
+	w.sleep(w.leaseTTL())
+
+	w.rollBack(backup, takenAt)
+	w.etcd.Start()
+	w.sleep(auditInterval)
+}
+
+// restoreHastily omits the wait that G2 requires. The fleet must still notice the restore, and recover.
+func (w *world) restoreHastily(backup etcdsim.Snapshot, takenAt time.Duration) {
 	w.disturbAll(auditInterval)
-	w.etcd.Restore(backup)
+	w.rollBack(backup, takenAt)
 
 	for _, p := range w.processes {
 		w.surprise(p.name, auditInterval)
@@ -525,14 +568,20 @@ func (w *world) restoreEtcd(s step) {
 		}
 	}
 
+	w.sleep(auditInterval)
+}
+
+// rollBack returns etcd and the model to a backup.
+func (w *world) rollBack(backup etcdsim.Snapshot, takenAt time.Duration) {
+	w.rolledBack.add(takenAt, w.now()-takenAt)
+	w.etcd.Restore(backup)
+
 	for _, g := range w.groups {
 		kvs, revision := w.etcd.List(g.prefix)
 		g.stopWatching()
 		g.load(kvs)
 		g.watch(revision + 1)
 	}
-
-	w.sleep(auditInterval)
 }
 
 // restore restores a backup of a ledger that is as old as the step is long.

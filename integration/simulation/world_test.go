@@ -62,6 +62,7 @@ type world struct {
 	faults     []*fault // of machines
 	etcdFaults spans    // that affect all processes
 	noSpace    spans
+	isSlow     bool  // Other clients use most of etcd's CPU.
 	rolledBack spans // by restores of etcd
 	outOfSpace int   // steps
 
@@ -115,7 +116,7 @@ func simulate(t *testing.T, s scenario, verbose int, end func(result)) result {
 		machines: make([]*process, maxMachines), rules: make(map[[1]uintptr]string),
 		result: result{Armed: make(tally), Excused: make(tally), Known: make(tally)},
 	}
-	w.client, _ = w.etcd.Client()
+	w.client = w.etcd.Observer()
 
 	var err error
 	w.operator, err = groups.Open(w.client, "", zap.NewNop())
