@@ -102,7 +102,7 @@ test-integration: build ## Run the tests with the tag "integration"; needs Node 
 .PHONY: compile-etcds
 compile-etcds:
 	go list -export go.etcd.io/etcd/server/v3 >/dev/null
-	go list -C integration/servers/etcdutl -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
+	go list -C integration/servers/etcdutl -export tool >/dev/null
 	go list -C integration/servers/etcd35 -export . >/dev/null
 	go list -C integration/servers/etcd36 -export . >/dev/null
 

@@ -101,7 +101,7 @@ func await(exited <-chan struct{}, ready func() bool) error {
 // isHealthy reports whether an etcd node is serving requests, which requires a quorum.
 func isHealthy(endpoint string) bool {
 	client := http.Client{Timeout: statusTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.Get(endpoint + "/health?exclude=NOSPACE")
+	response, err := client.Get(endpoint + "/health?exclude=NOSPACE&exclude=CORRUPT")
 	return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
 }
 

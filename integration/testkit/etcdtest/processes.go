@@ -274,13 +274,13 @@ func (p *Processes) Stop(i int) {
 // Dir returns the data directory of the i-th etcd node.
 func (p *Processes) Dir(i int) string { return p.all[i].cfg.Dir }
 
-// RestoreFlags returns the etcdutl flags that restore a snapshot as the i-th etcd node.
-func (p *Processes) RestoreFlags(i int) []string {
+// Variables returns the settings of node i that "etcdutl snapshot restore" needs, as etcd's environment variables.
+func (p *Processes) Variables(i int) []string {
 	cfg := p.all[i].cfg
 	return []string{
-		"--name=" + cfg.Name, "--data-dir=" + cfg.Dir, "--initial-cluster=" + cfg.InitialCluster,
-		"--initial-cluster-token=" + cfg.InitialClusterToken,
-		"--initial-advertise-peer-urls=" + cfg.AdvertisePeerUrls[0].String(),
+		"ETCD_NAME=" + cfg.Name, "ETCD_DATA_DIR=" + cfg.Dir, "ETCD_INITIAL_CLUSTER=" + cfg.InitialCluster,
+		"ETCD_INITIAL_CLUSTER_TOKEN=" + cfg.InitialClusterToken,
+		"ETCD_INITIAL_ADVERTISE_PEER_URLS=" + cfg.AdvertisePeerUrls[0].String(),
 	}
 }
 
