@@ -38,6 +38,10 @@ type kafkaMember struct {
 	Broker        string
 	Protocol      string
 	EqualTimeouts bool
+
+	// With static membership, a replacement gets the Instance of its predecessor.
+	IsStatic bool
+	Instance string
 }
 
 // name is also the name of the fleet's group.
@@ -83,7 +87,14 @@ func (m kafkaMember) consumeWithTenure(ctx context.Context) error {
 	defer topic.Close()
 
 	handle := func(_ context.Context, event kafkastream.Event) error { return printRecord(event.Value) }
-	c, err := consumer.New(etcd, topic, consumer.Each(handle), nil)
+
+	var options consumer.Options
+	if m.IsStatic {
+		options.OwnerID = m.Instance
+		options.Grace = 45 * time.Second // Kafka's session timeout
+	}
+
+	c, err := consumer.New(etcd, topic, consumer.Each(handle), &options)
 	if err != nil {
 		return err
 	}
@@ -105,6 +116,10 @@ func (m kafkaMember) consumeInGroup(ctx context.Context) error {
 		options = append(options, kgo.ServerSideBalancer())
 	case m.EqualTimeouts: // The default heartbeat, every 3 s, is already a little faster than Tenure's.
 		options = append(options, kgo.SessionTimeout(equalTimeout))
+	}
+
+	if m.IsStatic {
+		options = append(options, kgo.InstanceID(m.Instance))
 	}
 
 	client, err := kgo.NewClient(options...)

@@ -28,14 +28,21 @@ import (
 
 const (
 	kafkaPartitions = 32
+	kafkaProcesses  = 4
 	kafkaInterval   = 200 * time.Millisecond // between the records of a partition
 )
 
 // benchKafka compares Tenure with Kafka's consumer groups. All fleets read the same topic at the same time and get the
 // same signals, so they share the noise.
 func benchKafka(t *testing.T, m mode) figures {
-	fleets := startKafkaFleets(t)
-	for range 3 {
+	fleets := startKafkaFleets(t, []kafkaMember{
+		{Protocol: byTenure},
+		{Protocol: kip848},
+		{Protocol: cooperativeSticky},
+		{Protocol: kip848, EqualTimeouts: true},
+		{Protocol: cooperativeSticky, EqualTimeouts: true},
+	})
+	for range kafkaProcesses - 1 {
 		fleets.add(t)
 	}
 	fleets.settle(t)
@@ -46,22 +53,41 @@ func benchKafka(t *testing.T, m mode) figures {
 			fleets.add(t)
 			fleets.settle(t)
 		})
-		fleets.measure("restart", func() {
-			for range 4 {
-				fleets.removeOldest(t, syscall.SIGTERM)
-				fleets.add(t)
-				fleets.settle(t)
-			}
-		})
+		fleets.measure("restart", func() { fleets.restart(t) })
 		fleets.measure("crash", func() {
 			fleets.removeOldest(t, syscall.SIGKILL)
 			fleets.settle(t)
 		})
 	}
 
+	return fleets.compare(t)
+}
+
+// benchKafkaStatic compares a rolling restart with Grace to one with Kafka's static membership.
+func benchKafkaStatic(t *testing.T, m mode) figures {
+	fleets := startKafkaFleets(t, []kafkaMember{
+		{Protocol: byTenure, IsStatic: true},
+		{Protocol: kip848, IsStatic: true},
+		{Protocol: cooperativeSticky, IsStatic: true},
+	})
+	for range kafkaProcesses {
+		fleets.add(t)
+	}
+	fleets.settle(t)
+
+	for range m.longRounds() {
+		fleets.measure("restart", func() { fleets.restart(t) })
+	}
+
+	return fleets.compare(t)
+}
+
+// compare returns Tenure's results with those of each baseline.
+func (all kafkaFleets) compare(t *testing.T) figures {
+	t.Helper()
 	results := make(figures)
-	ours := fleets[0].results
-	for _, baseline := range fleets[1:] {
+	ours := all[0].results
+	for _, baseline := range all[1:] {
 		t.Log(baseline.member.name(), baseline.results)
 		for name, theirs := range baseline.results {
 			f := counts(median(ours[name]), median(theirs))
@@ -85,7 +111,7 @@ func benchKafka(t *testing.T, m mode) figures {
 type kafkaFleets []*kafkaFleet
 
 // startKafkaFleets starts etcd, Kafka and a producer, and returns fleets without processes.
-func startKafkaFleets(t *testing.T) kafkaFleets {
+func startKafkaFleets(t *testing.T, members []kafkaMember) kafkaFleets {
 	t.Helper()
 	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
 	timeout := fmt.Sprint(equalTimeout.Milliseconds())
@@ -119,13 +145,7 @@ func startKafkaFleets(t *testing.T) kafkaFleets {
 	t.Cleanup(producer.Wait)
 
 	var fleets kafkaFleets
-	for _, member := range []kafkaMember{
-		{Protocol: byTenure},
-		{Protocol: kip848},
-		{Protocol: cooperativeSticky},
-		{Protocol: kip848, EqualTimeouts: true},
-		{Protocol: cooperativeSticky, EqualTimeouts: true},
-	} {
+	for _, member := range members {
 		member.Broker = broker
 		fleets = append(fleets, &kafkaFleet{member: member, etcd: etcd.Endpoints()[0], results: make(series)})
 	}
@@ -144,6 +164,16 @@ func (all kafkaFleets) add(t *testing.T) {
 	t.Helper()
 	for _, f := range all {
 		f.add(t)
+	}
+}
+
+// restart replaces the processes of each fleet, one at a time.
+func (all kafkaFleets) restart(t *testing.T) {
+	t.Helper()
+	for range kafkaProcesses {
+		all.removeOldest(t, syscall.SIGTERM)
+		all.add(t)
+		all.settle(t)
 	}
 }
 
@@ -234,6 +264,7 @@ type disruption struct {
 
 func (f *kafkaFleet) add(t *testing.T) {
 	t.Helper()
+	f.member.Instance = fmt.Sprint("billing-", f.started%kafkaProcesses)
 	spec, err := json.Marshal(f.member)
 	require.NoError(t, err)
 
