@@ -101,7 +101,11 @@ func Decode(text string, position *int64) (ranges []Range, blocked int64, ok boo
 
 // Count returns how many sequence numbers in (after, last] are in the ranges.
 func Count(ranges []Range, after, last int64) (n int64) {
-	for _, r := range ranges {
+	for _, r := range ranges[find(ranges, after):] {
+		if r.From > last {
+			break
+		}
+
 		n += max(0, min(r.To, last)-max(r.From-1, after))
 	}
 
@@ -140,6 +144,50 @@ func Add(ranges []Range, events ...int64) []Range {
 	}
 
 	return ranges
+}
+
+// Remove removes an event if it is in the ranges, and returns the result. It modifies ranges.
+func Remove(ranges []Range, event int64) []Range {
+	i := find(ranges, event)
+	if i == len(ranges) {
+		return ranges
+	}
+
+	return slices.Replace(ranges, i, i+1, Subtract(ranges[i:i+1], []Range{{From: event, To: event}})...)
+}
+
+// Previous returns the last number before event that is in the ranges, but not in except.
+func Previous(ranges, except []Range, event int64) (_ int64, exists bool) {
+	for {
+		switch i := find(ranges, event); {
+		case i < len(ranges) && ranges[i].From < event:
+			event--
+		case i > 0:
+			event = ranges[i-1].To
+		default:
+			return 0, false
+		}
+
+		if !Has(except, event) {
+			return event, true
+		}
+
+		event = except[find(except, event)].From
+	}
+}
+
+// Next returns the first number after event that is in the ranges, but not in except.
+func Next(ranges, except []Range, event int64) (_ int64, exists bool) {
+	for event < Last(ranges) {
+		event = max(event+1, ranges[find(ranges, event+1)].From)
+		if !Has(except, event) {
+			return event, true
+		}
+
+		event = except[find(except, event)].To
+	}
+
+	return 0, false
 }
 
 // Fill extends each range by the ranges of others that overlap or adjoin it, and merges ranges that then meet. The
@@ -212,9 +260,11 @@ func Union(ranges, others []Range) []Range {
 // UpTo returns the parts of the ranges that are not after last.
 func UpTo(ranges []Range, last int64) (rest []Range) {
 	for _, r := range ranges {
-		if r.From <= last {
-			rest = append(rest, Range{From: r.From, To: min(r.To, last)})
+		if r.From > last {
+			break
 		}
+
+		rest = append(rest, Range{From: r.From, To: min(r.To, last)})
 	}
 
 	return rest
