@@ -178,3 +178,14 @@ fi`
 	require.NoError(t, r.ended())
 	require.Equal(t, []string{"1", "0"}, f.paid())
 }
+
+// If a brief error freed the slot, one process would take parts that others could run.
+func TestRunJob_BriefErrorKeepsSlot(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+
+	// The first two starts fail.
+	const script = `echo "$TENURE_WORKER_PARTITION" >>"$BEATS/paid"; [ "$(wc -l <"$BEATS/paid")" -gt 2 ]`
+	require.NoError(t, f.runJob(script, "--max-attempts", "5").ended())
+	require.Equal(t, []string{"0", "0", "0", "1"}, f.paid())
+}

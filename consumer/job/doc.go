@@ -50,10 +50,10 @@ fails with the class of its error, which is unclassified for nil. [Part].Attempt
 
 The attempts and the time set by RetryAfter are stored in etcd, so they hold across moves, deploys and crashes.
 
-While a part waits for its backoff, another one takes its slot, so a few failing parts do not hold up the others. Run
-eventually returns an [*Error] for them. A process sets aside at most 4 × Capacity such parts, and with 5 × Capacity it
-starts no new one. So whatever the size of the job is, an outage fails at most that many parts per process in the time
-that MaxAttempts takes, and none if its errors are transient.
+From a part's fourth failure in a row, another one takes its slot during each backoff, so a few failing parts do not
+hold up the others for long. Run eventually returns an [*Error] for them. A process sets aside at most 4 × Capacity such
+parts, and with 5 × Capacity it starts no new one. So whatever the size of the job is, an outage fails at most that many
+parts per process in the time that MaxAttempts takes, and none if its errors are transient.
 
 A part uses its attempts in the process that has it. It waits for a slot there, even if other processes are idle.
 

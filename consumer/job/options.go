@@ -15,8 +15,8 @@ type Options struct {
 	//
 	// Capacity is the number of parts that this process works on at a time, and defaults to GOMAXPROCS. Parts are
 	// assigned in the byte order of their IDs, so "10" comes before "9". A running part is never moved to balance the
-	// group. A part frees its slot during a RetryAfter of 10 s or more, and during the backoff after a failure. A process
-	// sets aside at most 4 × Capacity parts for their backoff, and each retry needs a slot.
+	// group. A part frees its slot during a RetryAfter of 10 s or more, and during each backoff from its fourth failure in
+	// a row. A process sets aside at most 4 × Capacity parts for their backoff, and each retry needs a slot.
 	//
 	// StallLimit is the deadline of each call. A call that returns later fails with [balancer.ErrStalled], even if it
 	// returns nil, and is retried like any other: it counts as an attempt unless its error is transient. If it is still

@@ -25,6 +25,10 @@ const isolateAfter = 2
 // a rate limit would make the process take all parts, and retry each of them.
 const parkFrom = 10 * time.Second
 
+// setAsideFrom is the failure in a row from which another part takes the failing one's place. Parts stay with their
+// process. If the first failure were enough, an error of a few seconds would make it hoard five parts for each slot.
+const setAsideFrom = 4
+
 func (r *partRun) knownAttempts() groups.Attempts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,6 +54,7 @@ func (r *partRun) attemptsAfter(before groups.Attempts, err error) groups.Attemp
 	}
 
 	r.hasProgressed = false
+	earlierFailures := r.failures
 	r.mu.Unlock()
 
 	before.WaitsFor = ""
@@ -76,10 +81,13 @@ func (r *partRun) attemptsAfter(before groups.Attempts, err error) groups.Attemp
 		after.RetryAt = time.Now().Add(delay).UTC()
 	}
 
+	// The run counts transient failures too, and the record those of earlier runs.
+	keepsFailing := max(earlierFailures+1, after.Count) >= setAsideFrom
+
 	switch {
 	case delay >= parkFrom:
 		after.WaitsFor = groups.WaitDelay
-	case delay == 0 && !r.isExhausted(after):
+	case delay == 0 && keepsFailing && !r.isExhausted(after):
 		after.WaitsFor = groups.WaitBackoff
 	}
 

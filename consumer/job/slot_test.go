@@ -15,7 +15,8 @@ import (
 
 func TestSlots_FailingPartsDoNotHoldUpOthers(t *testing.T) {
 	run(t, 100, func(t *testing.T, f *fleet) {
-		// Every tenth part always fails. Alone, the others would take 15 s in six slots.
+		// Every tenth part always fails. Alone, the others would take 15 s in six slots. Each bad one keeps its slot
+		// for three backoffs.
 		var done tally
 		handler := Whole(func(ctx context.Context, part Part) error {
 			if strings.HasSuffix(part.ID, "3") {
@@ -30,7 +31,7 @@ func TestSlots_FailingPartsDoNotHoldUpOthers(t *testing.T) {
 		f.start("b", handler)
 		f.start("c", handler)
 
-		<-time.After(20 * time.Second)
+		<-time.After(45 * time.Second)
 		require.Len(t, done.all(), 90)
 		require.Len(t, a.failed(), 10)
 	})
@@ -81,5 +82,60 @@ func TestSlots_SlowFailuresDoNotStarveOthers(t *testing.T) {
 
 		<-time.After(30 * time.Minute)
 		require.Len(t, done.all(), 7)
+	})
+}
+
+// Four processes with one slot each share eight parts of two minutes. The database proxy of one starts 3 s late.
+func TestSlots_BriefErrorDoesNotProlongJob(t *testing.T) {
+	run(t, 8, func(t *testing.T, f *fleet) {
+		began := time.Now()
+
+		var last *process
+		for _, id := range []string{"a", "b", "c", "d"} {
+			last = f.start(id, Whole(func(ctx context.Context, _ Part) error {
+				if id == "a" && time.Since(began) < 3*time.Second {
+					return tenure.Transient(errBroken)
+				}
+
+				return work(ctx, 2*time.Minute)
+			}), parallelism(1))
+		}
+
+		require.NoError(t, last.result())
+		require.Less(t, time.Since(began), 4*time.Minute+15*time.Second)
+	})
+}
+
+// Every second step fails, as after a deadlock. Processes that join later must still find parts.
+func TestSlots_SporadicErrorsFreeNone(t *testing.T) {
+	run(t, 5, func(t *testing.T, f *fleet) {
+		var calls tally
+		f.start("a", Steps(func(ctx context.Context, part Part, steps *int) (bool, error) {
+			if calls.add(part.ID)%2 == 0 {
+				return false, errBroken
+			}
+
+			*steps++
+			return false, work(ctx, time.Second)
+		}), parallelism(1))
+
+		<-time.After(5 * time.Minute)
+		require.Len(t, f.mirror.Snapshot().Ownerships, 1)
+	})
+}
+
+func TestSlots_FourthFailureInRowFreesOne(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Whole(func(_ context.Context, part Part) error {
+			if calls.add(part.ID); part.ID == "0" {
+				return errBroken
+			}
+
+			assert.Equal(t, 4, calls.all()["0"])
+			return nil
+		}), parallelism(1))
+
+		require.Len(t, p.failed(), 1)
 	})
 }

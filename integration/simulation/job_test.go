@@ -50,6 +50,7 @@ type try struct {
 	mayCount  bool
 	hasDied   bool          // with its process
 	dueAt     time.Duration // the earliest end of its backoff, or 0
+	freesSlot bool          // during that backoff
 }
 
 func (j *jobs) addPartition(p *partition) {
@@ -245,6 +246,7 @@ func (p *part) failed(c *call, t *try) {
 	if c.fault.how != failAfter && c.fault.how != failPermanent {
 		failures := count(p.tries, func(earlier *try) bool { return earlier.token == t.token })
 		t.dueAt = t.at + c.by.shortestBackoff(failures)
+		t.freesSlot = failures >= setAsideFrom
 	}
 
 	if c.fault.how == failAfter {
@@ -266,6 +268,9 @@ func (m *member) shortestBackoff(failures int) time.Duration {
 func (p *part) isBackingOff() bool {
 	return len(p.tries) > 0 && p.world().now() < p.tries[len(p.tries)-1].dueAt
 }
+
+// isSetAside reports whether the part must have freed its slot.
+func (p *part) isSetAside() bool { return p.isBackingOff() && p.tries[len(p.tries)-1].freesSlot }
 
 // startOver updates the model after a reset.
 func (p *part) startOver() {

@@ -113,10 +113,12 @@ func (c *call) capacityIsKept() {
 // partsPerSlot is the part that runs, and those that a process sets aside.
 const partsPerSlot = 1 + 4
 
-// While a part waits for its backoff, another one gets its slot.
+const setAsideFrom = 4
+
+// From a part's fourth failure in a row, another one gets its slot during each backoff.
 func (m *member) failingPartsFreeTheirSlots() {
 	g := m.group
-	backingOff := count(m.owned(), func(p *partition) bool { return p.part.isBackingOff() })
+	backingOff := count(m.owned(), func(p *partition) bool { return p.part.isSetAside() })
 	hasFreeSlot := m.share()-backingOff < m.options.Capacity && m.share() < partsPerSlot*m.options.Capacity
 
 	isWaiting := func(p *partition) bool {
