@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"strconv"
 	"time"
 
@@ -275,22 +276,41 @@ const eventOverhead = 1 << 10
 
 func sizeOf(event *azeventhubs.ReceivedEventData) int {
 	size := eventOverhead + len(event.Body)
-
-	// The SDK sets Body only if the message has exactly one data section.
-	if raw := event.RawAMQPMessage; raw != nil && len(raw.Body.Data) > 1 {
-		for _, data := range raw.Body.Data {
-			size += len(data)
-		}
+	for name, value := range event.Properties {
+		size += len(name) + sizeOfValue(reflect.ValueOf(value))
 	}
 
-	for name, value := range event.Properties {
-		size += len(name)
-		switch value := value.(type) {
-		case string:
-			size += len(value)
-		case []byte:
-			size += len(value)
+	// The SDK sets Body only if the message has exactly one data section. Other AMQP clients send values or sequences.
+	if raw := event.RawAMQPMessage; raw != nil && len(raw.Body.Data) != 1 {
+		size += sizeOfValue(reflect.ValueOf([]any{raw.Body.Data, raw.Body.Value, raw.Body.Sequence}))
+	}
+
+	return size
+}
+
+// sizeOfValue returns the approximate size of a decoded AMQP value, which may be a list, an array or a map of any type.
+func sizeOfValue(v reflect.Value) (size int) {
+	switch v.Kind() {
+	case reflect.Invalid:
+		return 0
+	case reflect.String:
+		return v.Len()
+	case reflect.Interface:
+		return sizeOfValue(v.Elem())
+	case reflect.Slice:
+		if v.Type().Elem().Kind() == reflect.Uint8 {
+			return v.Len()
 		}
+
+		for i := range v.Len() {
+			size += sizeOfValue(v.Index(i))
+		}
+	case reflect.Map:
+		for entries := v.MapRange(); entries.Next(); {
+			size += sizeOfValue(entries.Key()) + sizeOfValue(entries.Value())
+		}
+	default:
+		return int(v.Type().Size())
 	}
 
 	return size
