@@ -372,7 +372,12 @@ func TestEventSkip_NeedsForceForUnknownEvent(t *testing.T) {
 	s.put(key, `{"sequence_number":7}`)
 	s.command("event", "skip", "shop/orders", "0", "60").require(t, exitUsage, "add --force")
 
-	undo := s.succeed("event skip shop/orders 0 60 --force").stdout
+	// The command cannot know what kind of program will start.
+	skipped := s.succeed("event skip shop/orders 0 60 --force")
+	require.Contains(t, skipped.stderr, "Only a Go consumer")
+	require.NotContains(t, skipped.stderr, "is skipped")
+
+	undo := skipped.stdout
 	require.Contains(t, s.stored(key), `"ahead":"7,0,52,1"`)
 
 	s.succeed("checkpoint import shop/orders " + fileWith(t, undo))
