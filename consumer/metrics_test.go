@@ -2,6 +2,8 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -123,5 +125,101 @@ func TestLagSeconds_OfLoopOmitsIdleTime(t *testing.T) {
 
 		pass(2 * time.Minute)
 		require.Subset(t, testkit.ReadMetrics(t, p.Metrics()), map[string]int{lagSeconds: 0})
+	})
+}
+
+// The partition has caught up, and then the stream refuses all requests. Any number of events may be waiting.
+func TestLagSeconds_IsAbsentWhileStreamIsThrottled(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var isThrottled atomic.Bool
+		s := consumer.Poll(onePartition(), time.Second, func(_ context.Context, _ string, at tenure.Position) (page, error) {
+			switch {
+			case isThrottled.Load():
+				return page{}, tenure.RetryAfter(10*time.Second, errBroken)
+			case at.SequenceNumber() < 0:
+				return page{Events: []event{{Position: tenure.At(0), Time: time.Now()}}}, nil
+			}
+
+			return page{}, nil
+		})
+
+		p := w.start(s, w.each(nil), options{})
+		pass(time.Minute)
+
+		isThrottled.Store(true)
+		pass(10 * time.Minute)
+		require.NotContains(t, testkit.ReadMetrics(t, p.Metrics()), lagSeconds)
+
+		isThrottled.Store(false)
+		pass(time.Minute)
+		require.Subset(t, testkit.ReadMetrics(t, p.Metrics()), map[string]int{lagSeconds: 0})
+	})
+}
+
+// The database goes down. The first run fails at an event, and the later ones while they load their snapshot.
+func TestLagSeconds_GrowsWhileRunsFailBeforeReading(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var isDown atomic.Bool
+		p := w.start(backlog(10, publishedEachSecond(time.Now())), consumer.Loop(time.Minute,
+			func(ctx context.Context, r *receiver) error {
+				if !isDown.Swap(true) {
+					_, _ = r.Receive(ctx, 1)
+				}
+
+				return errBroken
+			}), options{})
+
+		pass(30 * time.Minute)
+		require.Equal(t, 30*60, testkit.ReadMetrics(t, p.Metrics())[lagSeconds])
+	})
+}
+
+func TestStandstill_IsNotHiddenByDelayOfOneKey(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var isDown atomic.Bool
+		s, _ := steady(time.Second, keys(20))
+		p := w.start(withBounds(s, "g", 1e6), w.each(func(n int64) error {
+			switch {
+			case n == 5:
+				return tenure.RetryAfter(24*time.Hour, errors.New("too many requests"))
+			case isDown.Load():
+				return errBroken
+			}
+
+			return nil
+		}), options{Concurrency: 8})
+
+		// One merchant has asked for a delay of a day.
+		pass(10 * time.Minute)
+		require.Zero(t, p.gauge(t, "tenure_standstill_seconds"))
+
+		// The database goes down. The monitor would excuse a partition whose record has a RetryAt.
+		isDown.Store(true)
+		pass(30 * time.Minute)
+		require.Greater(t, p.gauge(t, "tenure_standstill_seconds"), 1700.0)
+		require.Zero(t, w.report().RetryAt)
+
+		// It is back, and only the delay remains.
+		isDown.Store(false)
+		pass(5 * time.Minute)
+		require.Zero(t, p.gauge(t, "tenure_standstill_seconds"))
+		w.requireBlamed(5, "too many requests")
+	})
+}
+
+func TestStandstill_CountsRetryThatHangsAfterDelay(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var hasAsked atomic.Bool
+		p := w.start(newTopic("g", 0, 99), consumer.Each(func(ctx context.Context, _ event) error {
+			if !hasAsked.Swap(true) {
+				return tenure.RetryAfter(time.Second, errBroken)
+			}
+
+			<-ctx.Done()
+			return ctx.Err()
+		}), options{})
+
+		pass(30 * time.Minute)
+		require.Greater(t, p.gauge(t, "tenure_standstill_seconds"), 1700.0)
 	})
 }

@@ -179,3 +179,23 @@ func TestPoll_IdleSourceIsFetchedOncePerInterval(t *testing.T) {
 		})
 	}
 }
+
+func TestPoll_PausesIfPageEndsBeyondBounds(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The source fails right after it has returned the events 0 to 19.
+		s := newTopic("g", 0, 19)
+		w.start(consumer.Poll(s.Source(), time.Second, func(ctx context.Context, id string, at tenure.Position) (page, error) {
+			defer s.isDown.Store(true)
+			return s.fetch(ctx, id, at)
+		}), w.each(nil), options{})
+		pass(5 * time.Second)
+
+		// It comes back from a replica that ends at 14. If the page were handled, the next five events would be lost.
+		s.set("g", 0, 14)
+		s.isDown.Store(false)
+		pass(time.Minute)
+
+		require.NotNil(t, w.Value(keyOf("control", "pause/0")))
+		require.Empty(t, w.handled())
+	})
+}

@@ -185,7 +185,7 @@ func (f *filler[T]) readFromOne(ctx context.Context) error {
 		return err
 	}
 
-	if err := f.retries.whileThrottled(ctx, func() error { return f.locate(ctx) }); err != nil {
+	if err := f.whileThrottled(ctx, func() error { return f.locate(ctx) }); err != nil {
 		return err
 	}
 
@@ -206,7 +206,7 @@ func (f *filler[T]) readFromOne(ctx context.Context) error {
 // readPages opens a reader, and reads from it until that fails. limit is for the first read.
 func (f *filler[T]) readPages(ctx context.Context, cancel context.CancelCauseFunc, limit int) error {
 	var reader Reader[T]
-	err := f.retries.whileThrottled(ctx, func() (err error) {
+	err := f.whileThrottled(ctx, func() (err error) {
 		defer f.beginCall(cancel)()
 
 		reader, err = f.stream.Open(ctx, f.partition, f.after)
@@ -224,7 +224,7 @@ func (f *filler[T]) readPages(ctx context.Context, cancel context.CancelCauseFun
 
 	for isFirst := true; ; isFirst = false {
 		var page Page[T]
-		err := f.retries.whileThrottled(ctx, func() (err error) {
+		err := f.whileThrottled(ctx, func() (err error) {
 			defer f.beginCall(cancel)()
 
 			page, err = f.read(ctx, reader, limit)
@@ -255,6 +255,19 @@ func (f *filler[T]) readPages(ctx context.Context, cancel context.CancelCauseFun
 			return err
 		}
 	}
+}
+
+// whileThrottled is [readRetries.whileThrottled] for a running delivery. While the stream refuses requests, events may
+// be piling up, so the partition no longer counts as caught up.
+func (f *filler[T]) whileThrottled(ctx context.Context, request func() error) error {
+	return f.retries.whileThrottled(ctx, func() error {
+		err := request()
+		if _, delay := retry.ClassOf(err); delay > 0 {
+			f.delivery.setCaughtUp(false)
+		}
+
+		return err
+	})
 }
 
 // beginCall lets [filler.watchBounds] cancel a call of the stream, until end is called.

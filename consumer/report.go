@@ -82,6 +82,16 @@ func (d *delivery[T]) describeFailure() driver.FailureReport {
 		key = failing.Event.Key
 	}
 
+	// A requested delay excuses the whole partition from alerts, so one key's delay must not hide an outage of the others.
+	// A single failure does not count: it is not published, and the delay's record would be deleted and put again.
+	if !failing.RetryAt.IsZero() {
+		if other := d.schedule.OldestUnexcused(); other.Failures > 0 {
+			failing = other
+			limit = ""
+			key = ""
+		}
+	}
+
 	// An operator may skip the event that is named. If only batches have failed, it is probably a good one.
 	if !failing.WasAlone && d.maxCall > 1 {
 		failing.Event.Position = tenure.Position{}

@@ -51,6 +51,7 @@ func (f *filler[T]) checkBounds(ctx context.Context) (bounds Bounds, after tenur
 	if fresh := f.freshBounds.Swap(nil); fresh != nil {
 		bounds = *fresh
 	} else if bounds, err = f.source.boundsOf(ctx, f.partition.ID); err != nil {
+		d.setCaughtUp(false)
 		return Bounds{}, after, err
 	}
 
@@ -97,7 +98,7 @@ func (f *filler[T]) locate(ctx context.Context) error {
 // always rejects the second of two requests would let no event through.
 func (f *filler[T]) confirmPage(ctx context.Context, page *Page[T]) error {
 	for {
-		err := f.retries.whileThrottled(ctx, func() error { return f.checkPage(ctx, page) })
+		err := f.whileThrottled(ctx, func() error { return f.checkPage(ctx, page) })
 		if err == nil || len(page.Events) == 0 {
 			return err
 		}
@@ -141,7 +142,8 @@ func (f *filler[T]) checkPage(ctx context.Context, page *Page[T]) error {
 		page.Expired = max(page.Expired, lastExpired-after.SequenceNumber())
 	}
 
-	return nil
+	// The page may have waited for these bounds through an outage, in which the stream has lost some of its events.
+	return bounds.checkEnd(end.SequenceNumber())
 }
 
 const (

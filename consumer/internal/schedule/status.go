@@ -54,6 +54,17 @@ func (s *Scheduler[E]) OldestFailing() Failing[E] {
 	return Failing[E]{}
 }
 
+// OldestUnexcused returns the oldest event that has failed repeatedly, and whose handler has not requested a delay.
+func (s *Scheduler[E]) OldestUnexcused() Failing[E] {
+	for _, e := range s.failed {
+		if f := e.failure; !e.stored && !f.isDelayed && f.count > 1 {
+			return e.describe()
+		}
+	}
+
+	return Failing[E]{}
+}
+
 // MostFailures returns how often an unhandled event has failed, at most. Those whose delay was requested do not count.
 // A call that ignores its deadline is the last one of its run, so it counts as any number.
 func (s *Scheduler[E]) MostFailures() (most int) {
