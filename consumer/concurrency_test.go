@@ -180,3 +180,13 @@ func TestRead_SeeksPastProcessedEvents(t *testing.T) {
 		require.Empty(t, w.checkpoint().Ahead)
 	})
 }
+
+func TestConcurrency_WarnsIfCheckpointCountLimitsCalls(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.start(backlog(0), w.each(nil), options{Concurrency: 8, CheckpointCount: 8})
+		require.Empty(t, w.logged("calls will be fewer"))
+
+		w.start(backlog(0), w.each(nil), options{Concurrency: 8, CheckpointCount: 7})
+		require.Len(t, w.logged("calls will be fewer"), 1)
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/tenure-go/tenure"
@@ -89,12 +90,15 @@ func ExampleLoop() {
 }
 
 // A partition counts letters in memory. It saves a snapshot on a timer and before it moves, and resumes from that.
+//
+//nolint:gocognit // The documentation would not show a helper.
 func ExampleReceiver_StartAfter() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 
 	type snapshot struct {
 		Letters    int
+		Rejected   []string
 		Last       int64 // -1 before the first event
 		Generation string
 	}
@@ -117,10 +121,18 @@ func ExampleReceiver_StartAfter() {
 				events, err = r.Receive(period, 100)
 
 				for _, e := range events {
-					state.Letters += len(e.Value)
 					state.Last = e.Position.SequenceNumber()
 					state.Generation = e.Position.Generation()
 
+					// The snapshot may pass this event before the consumer has skipped it, so it keeps a copy.
+					if strings.ContainsAny(e.Value, "0123456789") {
+						state.Rejected = append(state.Rejected, e.Value)
+						e.Nack(tenure.Permanent(errors.New("not a word")))
+
+						continue
+					}
+
+					state.Letters += len(e.Value)
 					if e.Value == "rice" {
 						stop()
 					}
@@ -144,8 +156,8 @@ func ExampleReceiver_StartAfter() {
 		}
 	})
 
-	consumeWords(ctx, "letters", count, new(consumer.Options), "tea", "milk", "rice")
-	fmt.Println(saved.Letters, "letters up to event", saved.Last)
+	consumeWords(ctx, "letters", count, new(consumer.Options), "tea", "milk", "42", "rice")
+	fmt.Println(saved.Letters, "letters up to event", saved.Last, "without", saved.Rejected)
 	// Output:
-	// 11 letters up to event 2
+	// 11 letters up to event 3 without [42]
 }

@@ -65,6 +65,7 @@ func (w *world) startLoop(s consumer.Stream[int64], o options) (*process, *loopC
 func (c *loopCall) receive(count int) (all []received) {
 	c.w.t.Helper()
 
+	all = make([]received, 0, count)
 	for len(all) < count {
 		events, err := c.Receive(c.ctx, count-len(all))
 		require.NoError(c.w.t, err)

@@ -50,11 +50,13 @@ type Options struct {
 	// success, the partition keeps retrying its next event instead. The count is stored in the checkpoint, so it
 	// survives restarts and moves, unless the checkpoint has passed a gap since the last skip. A reset of the
 	// checkpoint clears it. [tenure.Permanent] errors count too, so by default the eleventh in a row blocks the
-	// partition. To ignore an event, return nil. Defaults to 10.
+	// partition. To ignore an event, return nil. [Receiver.StartAfter] has two exceptions. Defaults to 10.
 	MaxConsecutiveSkips int
 
 	// CheckpointCount is the maximum number of events that a partition may process beyond its stored checkpoint, and so
-	// bounds how many a crash repeats. It also caps the batch size, and concurrent batches share a quarter of it.
+	// bounds how many a crash repeats. It also caps the batch size, and concurrent batches share a quarter of it. The
+	// events in running calls count, so a value below Concurrency limits the calls, and New logs a warning.
+	//
 	// Defaults to the largest of 10,000, the batch size, and (if Concurrency is above 1) 4 × Concurrency × the batch
 	// size. For a [Loop], only the acknowledged events before the oldest unacknowledged one count.
 	//
@@ -133,8 +135,13 @@ func (o *Options) largestCall(batchSize int) int {
 	return min(batchSize, max(1, o.CheckpointCount/4/o.Concurrency))
 }
 
-// warnOfSmallBatches logs if the options keep concurrent batches below their size.
-func (o *Options) warnOfSmallBatches(batchSize int) {
+// warnOfLimits logs if the options keep concurrent calls below their number, or their batches below their size.
+func (o *Options) warnOfLimits(batchSize int) {
+	if o.CheckpointCount < o.Concurrency {
+		o.Logger.Warn("calls will be fewer than requested, and a slow key can stop the others",
+			zap.Int("events", o.CheckpointCount), zap.String("remedy", "set Options.CheckpointCount to 4 times Concurrency"))
+	}
+
 	size := min(o.largestCall(batchSize), max(1, o.ReadAhead/o.Concurrency))
 	if o.Concurrency > 1 && size < batchSize {
 		o.Logger.Warn("batches will be smaller than requested", zap.Int("events", size), zap.String("remedy",

@@ -330,11 +330,6 @@ func (g *generator) consumer() groupSpec {
 		spec.Program.Dense = true
 	}
 
-	// A Nack cancels the requests in flight. A program whose window exceeds the rate limit would never finish one.
-	if spec.Dependency.RateLimit > 0 {
-		spec.Program.Nacks = false
-	}
-
 	if spec.Dependency.MaxEvents > 0 {
 		spec.Dependency.TooLarge = pick(g, failError, failPermanent, failTransient)
 	}
