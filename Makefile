@@ -245,6 +245,10 @@ BEFORE ?= $(shell git log -1 --format=%h -- docs/benchmarks.json)
 bench-before: ## Compare this build with that of commit BEFORE in interleaved runs, and fail on a regression (40 min)
 	ONLY='$(ONLY)' integration/compare/before.sh $(BEFORE)
 
+.PHONY: bench-growth
+bench-growth: ## Show how a consumer's CPU time per event grows with ten times the events, and fail above 3 (1 min)
+	$(INTEGRATION_TEST) -v -run '^TestGrowth_' ./consumer
+
 .PHONY: bench-parts
 bench-parts: ## Run the benchmarks of single parts
 	go test -tags integration -run '^$$' -bench . -benchmem -timeout 60m ./...
