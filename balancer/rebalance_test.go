@@ -237,3 +237,26 @@ func TestCapacity_AppliesBeforeFirstPlan(t *testing.T) {
 		require.Equal(t, 2, f.claims(before.Revision))
 	})
 }
+
+func TestRebalanceDelay_RelievingMembersShareOnePlan(t *testing.T) {
+	simulate(t, 100, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		stopped := f.start("stopped", idleHandler)
+		f.awaitBalanced(1)
+		stopped.leave()
+
+		// The fleet starts again, and one member is five seconds ahead.
+		f.start("first", idleHandler, longRebalanceDelay)
+		before := f.awaitOwned("first", 100)
+		<-time.After(5 * time.Second)
+
+		// The group is never steady for 250 ms while the others join.
+		for i := range 9 {
+			f.start(memberName(i), idleHandler, longRebalanceDelay)
+			<-time.After(100 * time.Millisecond)
+		}
+
+		f.awaitBalanced(10)
+		require.Equal(t, 90, f.claims(before.Revision))
+	})
+}
