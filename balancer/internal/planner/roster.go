@@ -36,8 +36,8 @@ func (r roster) standing(ownerID string) standing {
 // countMembers returns the members to plan with, and when that may change without another event.
 func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 	// The rebalance delay saves moves. No partition that has had an owner waits for it.
-	soon := p.steadyAt(min(p.config.RebalanceDelay, maxUnownedDelay))
-	steadyAt := p.steadyAt(p.config.RebalanceDelay)
+	soon := p.steadyAt(p.shortDelay(), p.burstSince)
+	steadyAt := p.steadyAt(p.config.RebalanceDelay, p.unsteadySince)
 	hasUnowned := len(p.assignments) > 0 && !p.assignsAll
 
 	// If most members were gone, the first to return may therefore have all partitions. If the others had to wait for the
@@ -102,6 +102,8 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 // maxUnownedDelay replaces a longer rebalance delay while partitions are unowned.
 const maxUnownedDelay = 250 * time.Millisecond
 
+func (p *planner) shortDelay() time.Duration { return min(p.config.RebalanceDelay, maxUnownedDelay) }
+
 // While members keep joining or leaving, the group counts as steady after at most maxDelays rebalance delays plus
 // delayPerMember for each member.
 const (
@@ -110,15 +112,16 @@ const (
 	joinReads      = 5 // the delay is at least this many read latencies
 )
 
-// steadyAt returns when the group is steady, that is, when no member has joined or left for a delay.
-func (p *planner) steadyAt(delay time.Duration) time.Time {
+// steadyAt returns when the group is steady, that is, when no member has joined or left for a delay. since is when it
+// was last steady for that long.
+func (p *planner) steadyAt(delay time.Duration, since time.Time) time.Time {
 	// Joining takes several requests. On a slow etcd, members that start together can join further apart than the
 	// configured delay.
 	delay = min(max(delay, joinReads*p.readLatency), maxDelays*delay)
 	quietAt := p.changedAt.Add(delay)
 
 	// If one member kept crashing and rejoining, the group would never be quiet, and no new member would get partitions.
-	deadline := p.unsteadySince.Add(maxDelays*delay + time.Duration(len(p.view.Members))*delayPerMember)
+	deadline := since.Add(maxDelays*delay + time.Duration(len(p.view.Members))*delayPerMember)
 	if quietAt.Before(deadline) {
 		return quietAt
 	}
@@ -134,8 +137,14 @@ func (p *planner) recordJoinsAndLeaves(changes []groups.Change, now time.Time) {
 			continue
 		}
 
-		if now.After(p.steadyAt(p.config.RebalanceDelay)) {
+		if now.After(p.steadyAt(p.config.RebalanceDelay, p.unsteadySince)) {
 			p.unsteadySince = now
+		}
+
+		// If both delays shared one series, the short one's deadline would pass early in it, and each later join would get
+		// its own plan.
+		if now.After(p.steadyAt(p.shortDelay(), p.burstSince)) {
+			p.burstSince = now
 		}
 
 		p.changedAt = now
