@@ -260,3 +260,46 @@ func TestRebalanceDelay_RelievingMembersShareOnePlan(t *testing.T) {
 		require.Equal(t, 90, f.claims(before.Revision))
 	})
 }
+
+// A StatefulSet stops its first pod last, and starts it first. No other assignment is left to show who is missing.
+func TestRebalanceDelay_DoesNotApplyWhenStatefulSetStarts(t *testing.T) {
+	simulate(t, 8, func(_ *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		last := f.start("pod-0", idleHandler, longRebalanceDelay)
+		f.awaitBalanced(1)
+		last.leave()
+		<-time.After(time.Hour)
+
+		f.start("pod-0", idleHandler, longRebalanceDelay)
+		<-time.After(5 * time.Second)
+
+		joined := time.Now()
+		f.start("pod-1", idleHandler, longRebalanceDelay)
+		f.awaitBalanced(2)
+		f.requireWithin(joined, time.Second)
+	})
+}
+
+// One of two members is not most of them.
+func TestRebalanceDelay_DoesNotApplyAfterOutageOfPair(t *testing.T) {
+	simulate(t, 8, func(_ *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		_, first := f.startOnOwnLink(idleHandler, withoutLog, longRebalanceDelay)
+		client, second := f.simulated.Client()
+		f.makeWith(client, "b", Fixed(f.ids...), idleHandler, withoutLog, longRebalanceDelay).run()
+		f.awaitBalanced(2)
+
+		first.Refuse()
+		second.Refuse()
+		<-time.After(time.Minute)
+
+		// One member returns early, and gets everything.
+		first.Heal()
+		f.awaitOwned("a", 8)
+
+		healed := time.Now()
+		second.Heal()
+		f.awaitBalanced(2)
+		f.requireWithin(healed, 5*time.Second)
+	})
+}
