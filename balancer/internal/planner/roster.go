@@ -96,6 +96,13 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 		}
 	}
 
+	// The last member to stop may be the first to start, and one of two may return first. A new planner then sees no
+	// majority missing, but that member has all partitions too.
+	resumesWithOne := !p.hasPlanned && len(p.assignments) > 0 && len(members.present) == 1
+	if resumesWithOne {
+		p.awaitedAt = now
+	}
+
 	return members, due
 }
 
