@@ -204,3 +204,26 @@ func TestLists_NewcomerWithEmptyOneMovesNothing(t *testing.T) {
 		require.Zero(t, f.claims(before.Revision))
 	})
 }
+
+func TestLists_SlowSourcesMoveNoNewPartition(t *testing.T) {
+	simulate(t, 16, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+
+		// All sources agree, but each call takes two seconds.
+		growing := newChangingSource(f.ids)
+		slow := func(ctx context.Context) ([]string, error) {
+			<-time.After(2 * time.Second)
+			return growing.list(ctx)
+		}
+
+		for i := range 4 {
+			f.make(memberName(i), slow, idleHandler, listEvery(30*time.Second)).run()
+			<-time.After(5 * time.Second)
+		}
+
+		before := f.awaitBalanced(4)
+		growing.set(numbered(32))
+		<-time.After(2 * time.Minute)
+		require.Equal(t, 16, f.claims(before.Revision))
+	})
+}
