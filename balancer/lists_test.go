@@ -170,7 +170,7 @@ func TestLists_HungSourceLeavesNoNewPartitionUnowned(t *testing.T) {
 		added := time.Now()
 		growing.set(numbered(8))
 		f.await("all partitions are owned", func(s *groups.Snapshot) bool { return len(s.Ownerships) == 8 })
-		f.requireWithin(added, 3*time.Second)
+		f.requireWithin(added, sourceHungAfter+2*time.Second)
 	})
 }
 
