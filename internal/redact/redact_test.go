@@ -111,3 +111,15 @@ func TestEnvironment_HidesWholeValueOfSecretVariable(t *testing.T) {
 		}
 	}
 }
+
+// Each eight characters of a secret in a variable are hidden wherever they occur.
+func TestEnvironment_KeepsQueryKeysThatAreNotSecret(t *testing.T) {
+	t.Parallel()
+	e := NewEnvironment([]string{
+		"DATABASE_URL=postgres://db/shop?sslkey=/etc/postgres/certs/client.key",
+		"QUEUE_URL=amqp://mq/?routing_key=invoices.created",
+	})
+
+	const text = "postgres: insert into invoices: open /etc/postgres/certs/ca.crt: permission denied"
+	require.Equal(t, text, e.Hide(text))
+}
