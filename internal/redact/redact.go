@@ -23,8 +23,9 @@ const (
 	// keyKinds matches the names of keys that are always secret, unlike a sort key or a partition key.
 	keyKinds = `(?:access|account|api|secret|private)[_-]?key`
 
-	// queryKeys matches any name of a key in a URL's query, such as Google's "key" or Azure's "subscription-key".
-	queryKeys = `[?&][\w.-]*key`
+	// queryKeys matches further secret keys in a URL's query, such as Google's "key" or Azure's "subscription-key". If
+	// it matched Postgres's "sslkey", which is a path, the words of that path would be hidden in all errors.
+	queryKeys = `[?&](?:(?:subscription|app|auth|license)[_-]?)?key`
 
 	// inSetting matches NAME=VALUE in a connection string or a query.
 	inSetting = `(?:` + keyKinds + `|` + queryKeys + `|signature|\bsig|password|passwd|passphrase|pwd|secret|token) *= *` +
