@@ -185,3 +185,24 @@ func startWaitingForTerm(keeper *Keeper) <-chan termResult {
 
 	return result
 }
+
+// A busy etcd also applies the copies that time out.
+func TestReclaim_RevokesOldLeaseOnceOnSlowEtcd(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		reclaims := attachReclaimer(t, keeper)
+		lost := etcd.loseTermInOutage(t, keeper)
+		reclaim := await(t, reclaims)
+
+		// Each request takes longer than the shortest timeout, and so does the reclaim.
+		const latency = minAttemptTimeout * 3 / 2
+		etcd.delayMessages(latency / 2)
+		elapse(latency)
+		reclaim.finish(nil)
+
+		elapse(fakeTTL)
+		etcd.heal()
+		require.False(t, etcd.hasLease(lost))
+		require.Equal(t, 1, etcd.count(revokeRequest))
+	})
+}
