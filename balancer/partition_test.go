@@ -123,3 +123,25 @@ func TestCheckpoint_OffsetsAfterResetToEarliest(t *testing.T) {
 		require.Empty(t, start.Offset())
 	})
 }
+
+// If a whole fleet stored its marks at one instant, its renewals would wait behind them.
+func TestMark_MembersUseDifferentInstants(t *testing.T) {
+	simulate(t, 20, func(t *testing.T, f *fleet) {
+		for i := range 20 {
+			f.start(memberName(i), func(ctx context.Context, p *Partition) error {
+				p.Mark(tenure.At(1))
+				return idleHandler(ctx, p)
+			})
+		}
+
+		stored := f.await("all marks are stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 20 })
+
+		instants := make(map[int64]bool)
+		for _, checkpoint := range stored.Checkpoints {
+			instants[checkpoint.LastModifiedTime.UnixNano()] = true
+		}
+
+		require.Greater(t, len(instants), 5)
+		require.LessOrEqual(t, len(instants), 10)
+	})
+}
