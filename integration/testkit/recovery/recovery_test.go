@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 )
 
 func TestRecovery_MeetsTargets(t *testing.T) {
@@ -43,4 +45,21 @@ func TestRecovery_MeetsTargets(t *testing.T) {
 			t.Errorf("want at most %v and %v claims per partition, got %+v", target.Time, target.Claims, missed)
 		})
 	}
+}
+
+// This is the advice of docs/scaling.md.
+func TestRecovery_MoreCPUEndsCollapse(t *testing.T) {
+	t.Parallel()
+
+	collapseAndAddCPU := func(f *fleet) {
+		pause(f)
+		require.False(f.t, f.settle(members, 0).IsSettled, "the fleet is beyond the edge")
+
+		f.resetCounts()
+		f.etcd.SetCapacity(etcdsim.Capacity{CPUs: 0.25 / scale, Sync: f.capacity.Sync})
+	}
+
+	result := Case{play: collapseAndAddCPU, CPUs: 0.05}.Run(t)
+	require.True(t, result.IsSettled, "%+v", result)
+	t.Logf("%+v", result)
 }
