@@ -37,6 +37,7 @@ var (
 	limitRestart     = limit{"restart", "consumer/stream.go", "from its checkpoint with a backoff of up to a minute"}
 	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "events from the oldest one that was not acknowledged"}
 	limitLoopDelay   = limit{"delay of a Loop", "consumer/loop.go", "A move ends either wait"}
+	limitSuspect     = limit{"Loop after a Nack", "docs/go.md", "Once those are acknowledged, it gets 50 to 99"}
 	limitTakenBack   = limit{"taken back", "docs/exactly-once.md", "changes or takes back a `--reapply`"}
 	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
 	limitRewind      = limit{"rewind", "docs/exactly-once.md", "reapplies them before any later event"}
@@ -95,6 +96,15 @@ func (p *partition) isAwaited() bool {
 		w.excuses(limitHungCall, slices.ContainsFunc(p.calls, isHung)) ||
 		w.excuses(limitRestart, p.condition().Count > 0 && g.named(p.condition().OwnerID).isLive()) ||
 		w.excuses(limitEarlyReset, p.part != nil && p.part.wasResetRightAway())
+}
+
+// skippedEvents returns how many of the partition's events are skipped.
+func (p *partition) skippedEvents() int {
+	if p.log == nil {
+		return 0
+	}
+
+	return count(p.log.events, func(e *event) bool { return e.state == stateSkipped })
 }
 
 // turns returns how long a good event that has failed may wait, if the retries of other keys run into the stall limit.

@@ -148,9 +148,19 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 		return
 	}
 
+	if w.excuses(limitSuspect, r.loop.isClosingIn()) {
+		return
+	}
+
+	// After a reset, a ledger first gets the events that it has applied, and may have to store a checkpoint after each.
+	var replayedUpTo tenure.Position
+	if in.hasLedger() && in.CheckpointCount > 0 {
+		replayedUpTo = l.checkpoint.Position
+	}
+
 	due, _ := l.due(in, (*event).isUnderWay)
 	if e := find(due, func(e *event) bool { return !r.loop.holds(e) }); e != nil {
-		l.p.expectf(w.within(20*time.Second, [2]any{r, e}, l.hasLostEvents()), "%v does not get %v", l.p.owner, e)
+		l.p.expectf(w.within(20*time.Second, [3]any{r, e, replayedUpTo}, l.hasLostEvents()), "%v does not get %v", l.p.owner, e)
 	}
 }
 
