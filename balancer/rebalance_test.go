@@ -303,3 +303,23 @@ func TestRebalanceDelay_DoesNotApplyAfterOutageOfPair(t *testing.T) {
 		f.requireWithin(healed, 5*time.Second)
 	})
 }
+
+func TestHandover_AfterQuickShutdownTakesTwoRoundTrips(t *testing.T) {
+	simulate(t, 128, func(_ *testing.T, f *fleet) {
+		const roundTrip = 20 * time.Millisecond
+
+		f.ttl = 10 * time.Second
+		_, link := f.startOnOwnLink(idleHandler)
+		f.awaitBalanced(1)
+		other := f.start("b", idleHandler)
+		f.awaitBalanced(2)
+
+		link.Delay(roundTrip / 2)
+		defer link.Heal()
+
+		stopped := time.Now()
+		other.leave()
+		f.awaitOwned("a", 128)
+		f.requireWithin(stopped, 3*roundTrip)
+	})
+}

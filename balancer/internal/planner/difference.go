@@ -132,7 +132,7 @@ func (s *state) gains(ownerID string, partitions []int32) []groups.Handover {
 			continue
 		}
 
-		_, isPresent := s.group.Members[from]
+		previous, isPresent := s.group.Members[from]
 
 		var reason string
 		switch {
@@ -146,7 +146,10 @@ func (s *state) gains(ownerID string, partitions []int32) []groups.Handover {
 			reason = "it was unowned"
 		}
 
-		gains.add(id, handoverKey{from: from, reason: reason, awaitRelease: isPresent})
+		// A member that leaves has begun to drain before this plan. If it is quick, the first claim wins, and a watch would
+		// only add two round trips.
+		awaitRelease := isPresent && !previous.Leaving
+		gains.add(id, handoverKey{from: from, reason: reason, awaitRelease: awaitRelease})
 	}
 
 	switch {

@@ -371,6 +371,9 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 	drained := moved("ann asked for it")
 	drained["a"].Drained = true
 
+	shutDown := moved("the cause")
+	shutDown["b"].Gains[0].AwaitRelease = false
+
 	for name, test := range map[string]struct {
 		scene scene
 		want  changes
@@ -397,7 +400,7 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 		"an operator's request comes first": {
 			scene{members: "ab", owners: "ab", failing: "a", drained: "a"}, drained},
 		"and so does a shutdown": {
-			scene{members: "ab", owners: "ab", failing: "a", leaving: "a"}, moved("the cause")},
+			scene{members: "ab", owners: "ab", failing: "a", leaving: "a"}, shutDown},
 		"a partition may have no next owner": {
 			scene{members: "a", owners: "a", drained: "a"},
 			changes{"a": {
