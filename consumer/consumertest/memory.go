@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // Stream is a [consumer.Stream] in memory. It keeps all events, and numbers those of each partition from 0. It is safe
@@ -66,7 +67,7 @@ func (s *Stream[T]) bounds(_ context.Context, partition string) (consumer.Bounds
 	events, _ := s.snapshot(partition)
 	latest := tenure.At(int64(len(events) - 1))
 
-	return consumer.Bounds{Generation: "memory", Earliest: tenure.Earliest(), Latest: latest}, nil
+	return consumer.Bounds{Generation: driver.MemoryGeneration, Earliest: tenure.Earliest(), Latest: latest}, nil
 }
 
 // snapshot returns a partition's events, and a channel that is closed when there may be more.

@@ -15,7 +15,8 @@ import (
 
 // Schema is the SQL statement that creates the record's tables if they do not exist. [Pgx] and [SQL] execute it. If the
 // service's database user cannot create tables, execute it once as a user who can, for example with your other
-// migrations. Its comments describe the tables and the privileges that the service needs.
+// migrations. Its comments describe the tables and the privileges that the service needs. It fails if the tables
+// exist in another version.
 //
 //go:embed schema.sql
 var Schema string
@@ -182,12 +183,19 @@ func (db *Database[Tx]) checkServer(ctx context.Context) error {
 	return nil
 }
 
+// otherVersion is the SQLSTATE with which [Schema] rejects the tables of another version.
+const otherVersion = "TN001"
+
 // findTables locates the tables, and creates them if necessary.
 //
 // Later statements use schema-qualified names. Otherwise, if a function changed the search_path of its connection, the
 // next transaction on that connection could find another record, and apply events again.
 func (db *Database[Tx]) findTables(ctx context.Context) error {
-	if err := db.driver.exec(ctx, Schema); err != nil {
+	switch err := db.driver.exec(ctx, Schema); {
+	case codeOf(err) == otherVersion:
+		return fmt.Errorf("%w: run the release that has created them, or see \"The version of the tables\" in "+
+			"docs/exactly-once.md", err)
+	case err != nil:
 		return fmt.Errorf("create the tables of the record (if this user cannot, execute exactlyonce.Schema as one who "+
 			"can, and grant select, insert, update, delete on them): %w", err)
 	}

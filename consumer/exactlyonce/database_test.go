@@ -95,3 +95,21 @@ func TestDatabase_ReplacesConnectionsToFormerPrimary(t *testing.T) {
 		w.requireEffects(1)
 	})
 }
+
+func TestDatabase_RejectsTablesOfOtherVersion(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		w.exec(Schema)
+
+		// A later release has migrated the tables, and no longer needs one of them.
+		w.exec(`update tenure_identity set version = 2; drop table tenure_forget`)
+		err := w.tryOpen(w.url())
+		require.ErrorContains(t, err, "have version 2, but this release of Tenure needs version 1")
+		require.ErrorContains(t, err, "run the release that has created them")
+		require.Zero(t, w.queryInt(`select count(to_regclass('tenure_forget'))`))
+
+		// An earlier build has stated no version.
+		w.exec(`alter table tenure_identity drop column version`)
+		require.ErrorContains(t, w.tryOpen(w.url()), "have version 0")
+	})
+}

@@ -335,6 +335,7 @@ func (w *world) runJob(ctx context.Context, etcd *clientv3.Client, handler job.H
 	j, err := job.New(etcd, w.group, balancer.Fixed(parts...), handler, &job.Options{
 		Options:     balancer.Options{Logger: zap.NewNop(), Capacity: 2},
 		MaxAttempts: jobAttempts,
+		RetryFailed: true,
 	})
 	require.NoError(w.t, err)
 

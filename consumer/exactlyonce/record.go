@@ -115,18 +115,19 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 		// It also makes the takeovers of a partition wait for each other. If a version with a generation and one without both
 		// found no record, each would create its own, and both would apply the first event.
 		inspect := statement{
-			sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
-			from (select count(*) from :events where false) locked, pg_advisory_xact_lock($1) alone, :identity i`),
-			args: []any{lockOf(db.stream, "takeover", key.group, key.partition)},
+			sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off', ` + findAlias + `
+			from (select count(*) from :events where false) locked, pg_advisory_xact_lock($5) alone, :identity i`),
+			args: append(key.args(), adopt, lockOf(db.stream, "takeover", key.group, key.partition)),
 		}
 
-		err := conn.row(ctx, inspect, &begun.identity, &isDurable)
-		if errors.Is(err, errNoRows) {
+		var alias string
+		switch err := conn.row(ctx, inspect, &begun.identity, &isDurable, &alias); {
+		case errors.Is(err, errNoRows):
 			return errNoIdentity
-		}
-
-		if err != nil {
+		case err != nil:
 			return err
+		case alias != "":
+			return db.aliasError(key, alias)
 		}
 
 		// From here on, the previous epoch can add no rows, see [Database.takeRow].

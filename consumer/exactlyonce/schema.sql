@@ -1,13 +1,22 @@
 -- The record of package exactlyonce: which events of a stream, and which parts of a job, this database has
 -- applied. This is a single idempotent statement. It creates the tables in the first schema of the
 -- search_path. The service needs USAGE on that schema, and SELECT, INSERT, UPDATE and DELETE on the tables.
-do $tenure$ begin
-	if to_regclass('tenure_stream') is not null and to_regclass('tenure_events') is not null
-			and to_regclass('tenure_part') is not null and to_regclass('tenure_identity') is not null
-			and to_regclass('tenure_forget') is not null then
+do $tenure$ declare found_version text; begin
+	-- Leave the tables of another version as they are.
+	if to_regclass('tenure_identity') is not null then
 		if not exists (select from tenure_identity) then
 			insert into tenure_identity default values on conflict do nothing;
 		end if;
+		select coalesce(to_jsonb(i) ->> 'version', '0') into found_version from tenure_identity i;
+		if found_version <> '1' then
+			raise 'the tenure_ tables have version %, but this release of Tenure needs version 1', found_version
+				using errcode = 'TN001';
+		end if;
+	end if;
+
+	if to_regclass('tenure_stream') is not null and to_regclass('tenure_events') is not null
+			and to_regclass('tenure_part') is not null and to_regclass('tenure_identity') is not null
+			and to_regclass('tenure_forget') is not null then
 		return; -- "create table if not exists" needs the right to create tables even if they exist.
 	end if;
 	perform pg_advisory_xact_lock(7305804402566229605); -- Two services may start at the same time.
@@ -15,7 +24,8 @@ do $tenure$ begin
 	-- One row, which distinguishes a restored record from a recreated one.
 	create table if not exists tenure_identity (
 		single boolean primary key default true check (single),
-		id uuid not null default gen_random_uuid());
+		id uuid not null default gen_random_uuid(),
+		version int not null default 1); -- of all five tables
 	insert into tenure_identity default values on conflict do nothing;
 
 	-- A partition of a stream, for one group. Deleting its row deletes its events from the record, so
@@ -27,6 +37,7 @@ do $tenure$ begin
 		generation text not null,     -- distinguishes a recreated stream from an earlier one of the same name
 		epoch bigint not null,        -- the epoch that may record events: a random number, replaced by each new owner
 		unique (consumer_group, partition, generation));
+	create index if not exists tenure_stream_partition on tenure_stream (partition, generation);
 
 	-- The sequence numbers of a stream's applied events are the union of all its rows. Concurrent calls
 	-- write different rows.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 
 	"go.uber.org/zap"
 
@@ -28,8 +27,11 @@ import (
 // Unlike with [Events], a syntax error or a missing column (SQLSTATE 42601, 42703) counts as an attempt, and so
 // does a statement that StallLimit interrupts.
 //
-// A permanently failed part is retried from its committed cursor, by a run that starts after the job has ended or by
-// "tenure partition retry".
+// A permanently failed part continues from its committed cursor, with [job.Options].RetryFailed or after "tenure
+// partition retry".
+//
+// If the group has run with [job.Steps] or another handler that records nothing in the database, the parts that this
+// has completed stay done. Those that it has only begun fail permanently, because their cursors are not in the database.
 //
 // name, together with the job's group and the part, identifies the record in the database. Keep it stable across
 // deployments: under a new name every part starts over, even if it was done. Only the database decides whether a part
@@ -156,10 +158,9 @@ func (l *partLedger[Tx, C]) warnIfNotAtCheckpoint() {
 	}
 
 	// Without a checkpoint, the operator probably expects the part to start over, for example after "tenure group delete".
-	quoted := func(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 	log = log.With(zap.String("remedy", "to start over, use another group, or delete the results together with the "+
-		"record and run the job again: delete from "+l.db.part+" where handler = "+quoted(l.name)+
-		" and consumer_group = "+quoted(l.part.Group.String())))
+		"record and run the job again: delete from "+l.db.part+" where handler = "+literal(l.name)+
+		" and consumer_group = "+literal(l.part.Group.String())))
 
 	switch {
 	case l.epoch.isDone:

@@ -101,6 +101,9 @@ type Record struct {
 	Applied []seqset.Range
 }
 
+// MemoryGeneration is the generation of all streams of package consumertest. It does not show that two are the same.
+const MemoryGeneration = "memory"
+
 // ErrLedgerChanged is returned by [EventLedger].Apply and Verify if the record has lost events, or has another ID or
 // generation. It does not count as a failure of the event: the consumer closes the ledger, opens a new one, and
 // resumes.
