@@ -127,7 +127,7 @@ func (r *partRun) position() tenure.Position {
 }
 
 // progress returns the content of the part's next checkpoint.
-func (r *partRun) progress() driver.Progress { return driver.Progress{Position: r.position()} }
+func (r *partRun) progress() driver.Progress { return r.job.progressAt(r.position()) }
 
 // hasLeftStart reports whether the part has made progress during this ownership.
 func (r *partRun) hasLeftStart() bool {
@@ -147,7 +147,7 @@ func (r *partRun) succeeded(at tenure.Position) {
 
 	// The lock is still held. Otherwise two concurrent calls could leave one position in r.at, and the other with the
 	// member.
-	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
+	r.run.Mark(func() driver.Progress { return r.job.progressAt(at) })
 	r.run.Succeeded()
 	r.mu.Unlock()
 

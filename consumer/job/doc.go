@@ -18,8 +18,9 @@ needs a new group each time, for example with the date in its name. Run returns 
 that must happen only once in a second job with a single part.
 
 A job that works through an inbox keeps one group instead, and gives each version of a file its own part ID, such as
-"orders.csv@2026-05-01T12:00:00Z". Each Job.Run then handles what is new, and retries what has failed. A part stays in
-the job after its file is replaced or deleted, so the handler must return nil if that version no longer exists.
+"orders.csv@2026-05-01T12:00:00Z". Each Job.Run then handles what is new, and with Options.RetryFailed what has failed.
+A part stays in the job after its file is replaced or deleted, so the handler must return nil if that version no longer
+exists.
 
 # Shutdowns and crashes
 
@@ -64,8 +65,9 @@ every process, and ignores its context.
 A check needs up to 10 s to notice, and a process that is alone works even if its check fails. So if MaxAttempts is low,
 also mark the errors of an outage as transient.
 
-A Job.Run that starts after the job has ended retries the permanently failed parts, from their stored cursors and with
-fresh attempts. A process that starts or restarts while parts are still open does not. "tenure partition retry" does so
-at any time, and also ends a delay.
+A part that has failed permanently stays failed, however often the job is run. With Options.RetryFailed, a Job.Run that
+starts after the job has ended retries such parts, from their stored cursors and with fresh attempts. A process that
+starts or restarts while parts are still open does not. "tenure partition retry" does so at any time, and also ends a
+delay.
 */
 package job

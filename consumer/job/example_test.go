@@ -44,7 +44,14 @@ func ExampleWhole() {
 		log.Print(err)
 		return
 	}
-	fmt.Println(j.Run(ctx))
+
+	err = j.Run(ctx)
+	if failed, ok := errors.AsType[*job.Error](err); ok {
+		fmt.Println(failed)
+	} else if err != nil {
+		log.Print(err)
+	}
+
 	// Unordered output:
 	// acme paid
 	// globex paid

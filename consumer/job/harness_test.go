@@ -100,6 +100,9 @@ type process struct {
 func parallelism(n int) func(*Options) { return func(o *Options) { o.Capacity = n } }
 func maxAttempts(n int) func(*Options) { return func(o *Options) { o.MaxAttempts = n } }
 
+// withoutRetry restores the default. Other processes have RetryFailed, so that tests notice a retry at the wrong time.
+func withoutRetry(o *Options) { o.RetryFailed = false }
+
 func checkWith(check func(context.Context) error) func(*Options) {
 	return func(o *Options) { o.Check = check }
 }
@@ -115,7 +118,7 @@ func (f *fleet) startWith(
 ) *process {
 	f.t.Helper()
 	observed, logs := observer.New(zap.InfoLevel)
-	options := Options{Options: balancer.Options{Capacity: 2}}
+	options := Options{Options: balancer.Options{Capacity: 2}, RetryFailed: true}
 	options.OwnerID = id
 	options.Driver = &driver.Config{Clock: f.clock}
 	options.Logger = zap.New(zapcore.NewTee(observed, zaptest.NewLogger(f.t, zaptest.Level(zap.WarnLevel)).Core()))

@@ -160,7 +160,7 @@ func (j *Job) Ready() error {
 	return err
 }
 
-// Alive is [balancer.Member.Alive]. Permanently failed parts do not make it fail, because a restart would retry them.
+// Alive is [balancer.Member.Alive]. Permanently failed parts do not make it fail, because a restart would not help.
 func (j *Job) Alive(ctx context.Context) error { return j.member.Alive(ctx) }
 
 // Values of the label "outcome" of tenure_parts_total.
@@ -179,8 +179,8 @@ func (j *Job) Metrics() prometheus.Collector { //nolint:ireturn // Registries ta
 
 // Run works until every part is done, by any process, and returns nil. It can be called only once.
 //
-// It returns an [*Error] if some parts have failed permanently and all others are done. If the job had already
-// ended like that when Run was called, Run retries those parts. A process that joins a job in progress does not.
+// Its error wraps an [*Error] if some parts have failed permanently and all others are done. A later Run returns the
+// same, and retries those parts only with Options.RetryFailed.
 //
 // If ctx is canceled first, Run waits for the calls in progress. If they complete the job, the result is the same as
 // without the cancellation. Otherwise Run returns an error that names the remaining parts and wraps ctx's cause, and
@@ -252,7 +252,7 @@ func (j *Job) list(ctx context.Context, records *groups.Store) ([]string, error)
 
 func isInvalidID(id string) bool { return id == "" || !utf8.ValidString(id) }
 
-// retryIfEnded retries the failed parts if the job had ended before this process started.
+// retryIfEnded retries the failed parts if the job had ended before this process started, and the options ask for it.
 //
 // A process that merely restarts must not do that. If two parts crash their process, each restart for the second would
 // revive the first, and the job would never end.
@@ -265,6 +265,10 @@ func (j *Job) retryIfEnded(ctx context.Context, records *groups.Store) error {
 	j.mu.Lock()
 	j.wasDone = len(found.done) > 0 && len(found.failed) == 0
 	j.mu.Unlock()
+
+	if !j.options.RetryFailed {
+		return nil
+	}
 
 	if err := records.RetryParts(ctx, found.group, slices.Sorted(maps.Keys(found.failed))); err != nil {
 		return fmt.Errorf("retry the failed parts: %w", err)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.uber.org/zap"
@@ -13,7 +14,9 @@ import (
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/driver/stall"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record/ledger"
 	"github.com/tenure-go/tenure/internal/retry"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // WithLedger returns a handler that processes a part in steps, like [Steps], but leaves the cursor to a ledger.
@@ -29,6 +32,9 @@ import (
 // process does not own these parts, so Part.FencingToken and Part.Attempt are 0. Parts that are not done according to
 // their ledger, for example after a restore from a backup, are processed again. A failed check is retried like a step,
 // and Run returns the last error.
+//
+// A ledger knows nothing of the work of a handler without one. So the parts that such a handler has completed stay done,
+// and those that it has begun fail permanently.
 //
 // Programs use package exactlyonce.
 //
@@ -105,6 +111,28 @@ func (l *lazyLedger) close(log *zap.Logger) {
 	}
 }
 
+// progressAt returns the content of a part's checkpoint.
+func (j *Job) progressAt(at tenure.Position) driver.Progress {
+	progress := driver.Progress{Position: at}
+	if j.handler.openLedger != nil {
+		progress.State.Ledger = ledger.JobMark
+	}
+
+	return progress
+}
+
+// checkStart returns an error if the ledger would repeat the steps that a handler without one has taken.
+func (j *Job) checkStart(part string, start driver.Progress) error {
+	isOfHandler := !start.IsZero() && !start.State.Reset
+	if j.handler.openLedger == nil || !isOfHandler || start.State.Ledger == ledger.JobMark {
+		return nil
+	}
+
+	return fmt.Errorf("a handler without exactlyonce has begun this part, so its steps would be repeated: finish it with "+
+		"that handler and RetryFailed, or delete its results and run: %v",
+		shell.Command("tenure checkpoint delete", j.group.String(), part))
+}
+
 // reopenUndone deletes the checkpoints of the parts that are done according to group, but not according to their
 // ledgers. It reports whether there were any.
 func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *groups.Snapshot, done []string) (
@@ -126,14 +154,15 @@ func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *gr
 		}
 	}
 
-	if len(undone) == 0 {
-		return false, nil
+	undone, err := j.onlyMarked(ctx, records, undone)
+	if err != nil || len(undone) == 0 {
+		return false, err
 	}
 
 	j.log.Warn("parts are done in etcd but not in their ledger, working on them again",
 		zap.Int("parts", len(undone)), zap.String("first", undone[0].PartitionID))
 
-	err := records.RewriteCheckpoints(ctx, group, undone, nil)
+	err = records.RewriteCheckpoints(ctx, group, undone, nil)
 	if errors.Is(err, tenure.ErrCheckpointConflict) {
 		// Another process was faster. The next check finds what is left.
 		err = nil
@@ -142,10 +171,36 @@ func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *gr
 	return true, err
 }
 
+// onlyMarked omits the parts that a handler without a ledger has completed.
+func (j *Job) onlyMarked(
+	ctx context.Context, records *groups.Store, parts []tenure.Checkpoint,
+) ([]tenure.Checkpoint, error) {
+	if len(parts) == 0 {
+		return nil, nil
+	}
+
+	group, err := records.Read(ctx, j.group)
+	if err != nil {
+		return nil, fmt.Errorf("read the checkpoints: %w", err)
+	}
+
+	marked := slices.DeleteFunc(slices.Clone(parts), func(part tenure.Checkpoint) bool {
+		state := group.Checkpoints[part.PartitionID].State
+		return state.Finished && state.Ledger != ledger.JobMark
+	})
+
+	if others := len(parts) - len(marked); others > 0 {
+		j.log.Info("parts were done without a ledger, not repeating them", zap.Int("parts", others),
+			zap.String("remedy", "to repeat a part, delete its results and its checkpoint: tenure checkpoint delete"))
+	}
+
+	return marked, nil
+}
+
 func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
 	part := Part{Group: j.group, ID: id, log: j.log.With(zap.String("partition", id))}
-	ledger := lazyLedger{open: j.handler.openLedger}
-	defer ledger.close(part.log)
+	asked := lazyLedger{open: j.handler.openLedger}
+	defer asked.close(part.log)
 
 	if limit := stall.LedgerLimit(j.options.StallLimit); limit > 0 {
 		var cancel context.CancelFunc
@@ -154,11 +209,11 @@ func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
 	}
 
 	err = <-goCall(func() (err error) {
-		if err := ledger.ensureOpen(ctx, part); err != nil {
+		if err := asked.ensureOpen(ctx, part); err != nil {
 			return err
 		}
 
-		done, err = ledger.opened.Done(ctx)
+		done, err = asked.opened.Done(ctx)
 		return err // ledgerError wraps it.
 	})
 

@@ -151,3 +151,39 @@ func TestLedger_OpenFailureFailsPart(t *testing.T) {
 		require.Equal(t, map[string]string{"0": "broken"}, f.start("a", WithLedger(open), maxAttempts(2)).failed())
 	})
 }
+
+func TestLedger_RepeatsNoPartThatWasDoneWithoutIt(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var earlier tally
+		require.NoError(t, f.start("a", earlier.handler()).result())
+
+		d := newDatabase(t)
+		p := f.start("a", d.handler())
+		require.NoError(t, p.result())
+		require.Empty(t, d.steps.all())
+		require.Equal(t, 1, p.logged("parts were done without a ledger"))
+	})
+}
+
+func TestLedger_FailsPartThatWasBegunWithoutIt(t *testing.T) {
+	run(t, 3, func(t *testing.T, f *fleet) {
+		// job.Steps has begun part 0, and an operator has reset part 1.
+		f.put("checkpoint/0", `{"offset":"100"}`)
+		f.put("checkpoint/1", `{"sequence_number":-1,"reset":true}`)
+
+		d := newDatabase(t)
+		failed := f.start("a", d.handler()).failed()
+		require.Len(t, failed, 1)
+		require.Contains(t, failed["0"], "tenure checkpoint delete "+f.group.String()+" 0")
+		require.Equal(t, map[string]int{"1": rowsPerPart, "2": rowsPerPart}, d.steps.all())
+
+		// The earlier handler finishes it from its cursor, as the error advises.
+		finish := Steps(func(_ context.Context, _ Part, cursor *int) (bool, error) {
+			assert.Equal(t, 100, *cursor)
+			return true, nil
+		})
+		require.NoError(t, f.start("a", finish).result())
+		require.NoError(t, f.start("a", d.handler()).result())
+		require.Zero(t, d.steps.all()["0"])
+	})
+}

@@ -33,6 +33,11 @@ type Options struct {
 	// RetryDelay is the delay before the first retry of a call. It doubles with each consecutive failure, up to a
 	// minute or RetryDelay, whichever is longer. Jitter shortens each delay by up to half. Defaults to 1 s.
 	RetryDelay time.Duration
+
+	// RetryFailed makes [Job.Run] retry the permanently failed parts, with fresh attempts, if the job had ended before Run
+	// was called. It has no effect while other parts are open: use "tenure partition retry" then. Each such Run retries
+	// them, so do not set it in a process that is restarted after a failure. By default, failed parts stay failed.
+	RetryFailed bool
 }
 
 // maxRetryDelay is the delay at which the backoff stops growing.

@@ -74,7 +74,11 @@ func (j *Job) handle(ctx context.Context, run *driver.Run) error {
 		at:         start.Position,
 	}
 
-	// If the checkpoint cannot be decoded, no other member could read it either, so the part fails without an attempt.
+	if err == nil {
+		err = j.checkStart(run.ID, start)
+	}
+
+	// If the checkpoint cannot be decoded or continued, a retry would not help, so the part fails without an attempt.
 	if err != nil {
 		for ctx.Err() == nil {
 			r.failPermanently(ctx, errorText(err))

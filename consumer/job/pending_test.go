@@ -49,7 +49,7 @@ func TestRun_RestartRetriesUnlistedPart(t *testing.T) {
 		fail := Whole(func(context.Context, Part) error { return tenure.Permanent(errBroken) })
 		require.Len(t, f.start("a", fail).failed(), 1)
 		again := f.startWith(f.connect(), "a", balancer.Fixed(), fail)
-		require.Equal(t, &Error{Parts: 1, Failed: map[string]string{"0": "broken"}}, again.result())
+		require.Equal(t, map[string]string{"0": "broken"}, again.failed())
 		var count tally
 		require.NoError(t, f.startWith(f.connect(), "a", balancer.Fixed(), count.handler()).result())
 		require.Equal(t, once("0"), count.all())

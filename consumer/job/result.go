@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Error lists the permanently failed parts. All other parts are done; running the job again retries the failed ones.
+// Error lists the permanently failed parts. All other parts are done. See [Options].RetryFailed.
 type Error struct {
 	Parts  int               // number of parts in the job
 	Failed map[string]string // first line of the last error, by part ID
@@ -140,7 +140,9 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 
 	j.ended = true
 	if len(found.failed) > 0 {
-		j.result = &Error{Parts: len(found.parts), Failed: found.failed}
+		j.result = fmt.Errorf(`%w; to retry them, set Options.RetryFailed or use "tenure partition retry"`,
+			&Error{Parts: len(found.parts), Failed: found.failed})
+
 		return true, nil
 	}
 

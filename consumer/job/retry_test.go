@@ -21,7 +21,7 @@ import (
 )
 
 // A part that always fails does not block the others. All processes return an error that names it. When the job is run
-// again, only that part is retried.
+// again with RetryFailed, only that part is retried.
 func TestFailedPart_IsReportedAndRetriedByNextRun(t *testing.T) {
 	run(t, 5, func(t *testing.T, f *fleet) {
 		var count, tried tally
@@ -36,14 +36,16 @@ func TestFailedPart_IsReportedAndRetriedByNextRun(t *testing.T) {
 			})
 		}
 		for _, p := range []*process{f.start("a", do("a"), maxAttempts(2)), f.start("b", do("b"), maxAttempts(2))} {
-			require.Equal(t, &Error{Parts: 5, Failed: map[string]string{"3": "broken"}}, p.result())
-			require.EqualError(t, p.err, "1 of 5 parts have failed: 3 (broken)")
+			require.Equal(t, map[string]string{"3": "broken"}, p.failed())
+			require.ErrorContains(t, p.err, "1 of 5 parts have failed: 3 (broken); to retry them, set Options.RetryFailed")
 			require.ErrorIs(t, p.Ready(), p.err)
 			require.NotContains(t, p.Ready().Error(), "broken", "probes are often public")
 			require.NoError(t, p.Alive(t.Context()))
 		}
 		require.Equal(t, once("0", "1", "2", "4"), count.all())
 		require.Equal(t, []int{2}, slices.Collect(maps.Values(tried.all())), "the part uses its attempts in one process")
+
+		require.Equal(t, map[string]string{"3": "broken"}, f.start("cron", count.handler(), withoutRetry).failed())
 		require.NoError(t, f.start("again", count.handler()).result())
 		require.Equal(t, once(f.ids...), count.all())
 	})

@@ -25,7 +25,8 @@ spec:
         onPodConditions:
           - type: DisruptionTarget
             status: "True"
-      # Some parts have failed permanently (see the log), and the rest are done. New pods would only retry them.
+      # Some parts have failed permanently (see the log), and the rest are done. New pods would report the same.
+      # After a fix, create the Job again with --retry-failed.
       - action: FailJob
         onExitCodes:
           containerName: worker

@@ -364,6 +364,7 @@ func (g *generator) job() groupSpec {
 		Program: program{
 			Handler:     pick(g, "", "steps", "interruptible", "ledger"),
 			MaxAttempts: pick(g, 0, 1, 2, 3, 4, 6),
+			RetryFailed: pick(g, false, true),
 			RetryDelay:  maybe(g, 3, 100*milli, 5*second),
 		},
 		Input:      input{Backlog: pick(g, 2, 10, 30)},

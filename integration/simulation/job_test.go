@@ -113,7 +113,12 @@ func (j *jobs) newRunner(m *member) (runner, error) {
 }
 
 func (m *member) jobOptions() *job.Options {
-	return &job.Options{Options: m.options, MaxAttempts: m.program.MaxAttempts, RetryDelay: m.program.RetryDelay.get()}
+	return &job.Options{
+		Options:     m.options,
+		MaxAttempts: m.program.MaxAttempts,
+		RetryDelay:  m.program.RetryDelay.get(),
+		RetryFailed: m.program.RetryFailed,
+	}
 }
 
 // stepUntilDrain is the function of job.Interruptible.

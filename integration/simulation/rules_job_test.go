@@ -163,12 +163,13 @@ func (p *partition) runningPartsStay(from string, stays bool) {
 	}
 }
 
-// Only an operator, or a run that starts after the job has ended, retries a failed part.
+// Only an operator, or a run with RetryFailed that starts after the job has ended, retries a failed part.
 func (p *part) failedPartsStayFailed(was groups.Control) {
 	w := p.world()
 	isOpen := func(other *partition) bool { return other.part.openedAt == 0 && !other.part.hasEnded }
 	byOperator := p.retriedAt > 0 && w.now()-p.retriedAt < 5*time.Second
 	if was.Failed {
+		p.p.expectf(byOperator || p.p.group.spec.Program.RetryFailed, "no retry was asked for")
 		p.p.expectf(byOperator || !slices.ContainsFunc(p.p.group.partitions, isOpen), "other parts are still open")
 	}
 }
@@ -190,10 +191,10 @@ func (j *jobs) jobsEnd() {
 	}
 }
 
-// A run that starts after the job has ended retries the failed parts.
+// A run with RetryFailed that starts after the job has ended retries the failed parts.
 func (j *jobs) nextRunRetriesFailedParts(canSucceed func(*partition) bool) {
 	failed := filter(j.g.partitions, canSucceed)
-	j.g.expectf(len(failed) == 0, "%v have still failed", failed)
+	j.g.expectf(len(failed) == 0 || !j.g.spec.Program.RetryFailed, "%v have still failed", failed)
 }
 
 // The record of a part's attempts is deleted when the part is done.

@@ -87,6 +87,8 @@ type program struct {
 	DefaultLag bool `json:",omitzero"` // It has no Source.Lag, so not each call of Bounds is that of a run.
 	Latest     bool `json:",omitzero"` // A new group starts at the latest event.
 
+	RetryFailed bool `json:",omitzero"` // for jobs
+
 	// For processors, whose Concurrency is the number of checkpoints in flight.
 	OnlyOffsets bool     `json:",omitzero"`
 	Deadline    duration `json:",omitzero"` // of each call
