@@ -43,6 +43,10 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 	from := origin{progress: stored, isReset: stored.State.Reset}
 	from.progress.State.Reset = false
 	if source.Bounds == nil {
+		if stored.IsZero() {
+			o.logStart("where the stream opens", false)
+		}
+
 		return from, nil
 	}
 
@@ -131,17 +135,37 @@ func (o *ownership[T]) awaitBounds() (Bounds, error) {
 
 // startWithoutCheckpoint resolves the stream's [Start].
 func (o *ownership[T]) startWithoutCheckpoint(start Start, bounds Bounds) tenure.Position {
-	at := bounds.Earliest
+	hasEvents := bounds.Latest.SequenceNumber() > bounds.Earliest.SequenceNumber()
+
+	var at tenure.Position
 	switch start {
 	case StartAtEarliest:
+		at = bounds.Earliest
+		o.logStart("at the earliest event", false)
 	case StartAtLatest:
 		at = bounds.Latest
+		o.logStart("after the latest event", hasEvents)
 	case StartInOpen:
-		return tenure.Position{}
+		o.logStart("at the stream's configured position", hasEvents)
 	}
 
-	o.log.Info("starting without a checkpoint", zap.Stringer("start", at))
+	o.log.Debug("starting without a checkpoint", zap.Stringer("start", at))
 	return at
+}
+
+// logStart reports the first partition that starts without a checkpoint, and the first that thereby passes over events.
+// If a deploy has changed the group's name by accident, nothing else shows that.
+func (o *ownership[T]) logStart(where string, passesEvents bool) {
+	start := zap.String("start", where)
+	if !passesEvents {
+		o.consumer.loggedStart.Do(func() { o.log.Info("group has no checkpoint", start) })
+		return
+	}
+
+	o.consumer.loggedPassing.Do(func() {
+		o.log.Warn("group has no checkpoint, passing over the events before its start", start,
+			zap.String("remedy", `if it had another name or host name before, see "Rename a group" in docs/operations.md`))
+	})
 }
 
 // startAfterReset returns where a run starts that is the first after an operator's reset.

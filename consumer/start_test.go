@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
@@ -728,4 +730,32 @@ func TestBounds_ShowEventsThatExpireAheadOfReader(t *testing.T) {
 
 		require.Equal(t, 90, p.expired(t))
 	})
+}
+
+func TestStart_WithoutCheckpointIsLoggedOnce(t *testing.T) {
+	for name, test := range map[string]struct {
+		start consumer.Start
+		last  int64
+		want  zapcore.Level
+	}{
+		"at the earliest event": {consumer.StartAtEarliest, 9, zap.InfoLevel},
+		"after no events":       {consumer.StartAtLatest, -1, zap.InfoLevel},
+		"after ten events":      {consumer.StartAtLatest, 9, zap.WarnLevel},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			s := newTopic("a", 0, test.last)
+			s.start = test.start
+
+			// Only the first process finds no checkpoint.
+			for range 2 {
+				p := w.start(s, w.each(nil), options{})
+				pass(time.Minute)
+				require.NoError(t, p.stop())
+			}
+
+			logged := w.logged("group has no checkpoint")
+			require.Len(t, logged, 1)
+			require.Equal(t, test.want, logged[0].Level)
+		})
+	}
 }
