@@ -75,6 +75,9 @@ type rewrite struct {
 	targets []target
 	ops     []clientv3.Op // are applied with the first change
 
+	// onlyForward refuses to lower a checkpoint, and leaves a partition to its owner if nothing would change.
+	onlyForward bool
+
 	// derive computes a target again, if the owner that --force displaces has stored another checkpoint. It is nil if the
 	// targets take nothing from the old checkpoints. Those are then overwritten, however busy their owners are.
 	derive func(since *groups.Snapshot, outdated target) (tenure.Checkpoint, error)
@@ -92,6 +95,10 @@ type target struct {
 
 	// isCopy means that a program has stored this checkpoint, so it has all that the program needs.
 	isCopy bool
+
+	// dropsLedger means that what a checkpoint knows about an exactly-once ledger would be lost, without the operator's
+	// consent.
+	dropsLedger bool
 }
 
 // targetsOf returns the targets that write checkpoints, see [groups.Snapshot.RecordsAfter].
@@ -111,6 +118,8 @@ const (
 	refuseOwned   action = "refuse: it has an owner"
 	refuseForeign action = "refuse: its owner is not a member"
 	refuseOffset  action = "refuse: it would lose its offset"
+	refuseRewind  action = "refuse: it could move back"
+	refuseLedger  action = "refuse: it has an exactly-once ledger"
 )
 
 // change is the plan for one partition.
@@ -156,8 +165,15 @@ func (r rewrite) changeTo(next target) change {
 	// Even if the records are equal, an owner may be further on, and would later store its own position.
 	isKnown := !isOwned && !next.unresolved && !inspect.IsCorrupt(r.since, id)
 	mayDropOffset := r.noOffset || next.unresolved || next.isCopy
+	direction := transfer.DirectionOf(c.old.Checkpoint.Position, next.Checkpoint.Position)
 
 	switch {
+	case r.onlyForward && direction == transfer.Back:
+		c.action = refuseRewind
+	case r.onlyForward && sameRecords(c.old, next.PartitionRecords):
+		c.action = actionNone
+	case next.dropsLedger:
+		c.action = refuseLedger
 	case isOwned && !isMember:
 		c.action = refuseForeign
 	case isOwned && !r.force:
@@ -186,6 +202,16 @@ func sameRecords(a, b groups.PartitionRecords) bool {
 
 // refusalOf returns the error for the refusals in a plan, or nil if there are none.
 func (r rewrite) refusalOf(p plan) error {
+	if lowered := p.with(refuseRewind); len(lowered) > 0 {
+		return rewindError(lists.Map(lowered, func(c change) string {
+			return describeRewind(c.old.Checkpoint, c.next.Checkpoint)
+		}))
+	}
+
+	if withLedger := p.with(refuseLedger); len(withLedger) > 0 {
+		return ledgerError(lists.Map(withLedger, func(c change) string { return c.partition }))
+	}
+
 	if owned := p.with(refuseOwned, refuseForeign); len(owned) > 0 {
 		err := &groups.OwnedError{Ownerships: lists.Map(owned, func(c change) tenure.Ownership { return c.owner })}
 		return explainRewrite(err, len(owned.with(refuseOwned)) == 0)
@@ -202,6 +228,26 @@ func (r rewrite) refusalOf(p plan) error {
 
 	return problem.MisuseWith("nothing was changed: partitions would lose their offsets: "+inspect.Some(positions, 8),
 		r.supplyOffset(dropping[0].next.Checkpoint))
+}
+
+// rewindError refuses a copy between stores. Its argument has results of describeRewind.
+func rewindError(partitions []string) error {
+	return problem.Misuse("nothing was changed: checkpoints could move back: "+inspect.Some(partitions, 4),
+		"If this copy was made before, and consumers have continued from it, do not repeat it. To move the checkpoints "+
+			"back and handle those events again, add --allow-rewind.")
+}
+
+func describeRewind(stored, next tenure.Checkpoint) string {
+	return fmt.Sprintf("%s (from %s to %s)", next.PartitionID,
+		inspect.FormatPosition(stored.Position), inspect.FormatPosition(next.Position))
+}
+
+// ledgerError refuses an import that would separate checkpoints from their ledger.
+func ledgerError(partitions []string) error {
+	return problem.Misuse(
+		"nothing was changed: partitions would lose track of their exactly-once ledger: "+inspect.Some(partitions, 8),
+		"Postgres records what was applied under the group's name, so work could be done twice, or stay lost after a "+
+			`restore. Follow "Rename a group" in docs/operations.md. To import them anyway, add --ignore-ledger.`)
 }
 
 // explainRewrite adds advice to the error of a rewrite. onlyClients means that no member's ownership is in the way.

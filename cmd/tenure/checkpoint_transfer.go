@@ -26,13 +26,19 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/record/ledger"
 )
 
 const blobHelp = `
+A copy from or to a container is safe to repeat. It leaves equal checkpoints alone, and changes
+nothing if any checkpoint would move back, unless you add --allow-rewind.
+
 Pass the URL of the container as FILE. The command authenticates with the account key or SAS token
 in AZURE_STORAGE_CONNECTION_STRING or, if that is unset, with this machine's Azure identity. The URL
 may also include a SAS token, but other users of this machine can then see it in the process list.
 `
+
+const allowRewindUsage = "for a container: also copy checkpoints that are behind those that they replace"
 
 // blobLimit is the time limit for reading or writing a container.
 const blobLimit = 5 * time.Minute
@@ -72,9 +78,14 @@ A checkpoint without an offset, as Java writes it, is exported with a warning. T
 clients continue at its sequence number, but the Go, JavaScript and Python clients cannot use it.
 ` + blobHelp
 
+// exportFlags are the flags of "tenure checkpoint export". All of them are for containers.
+type exportFlags struct {
+	names               string
+	dryRun, allowRewind bool
+}
+
 func (a *app) checkpointExportCommand() *cobra.Command {
-	var dryRun bool
-	var names string
+	var f exportFlags
 	command := &cobra.Command{
 		Use: "export", Short: "Write checkpoints to a file or to Blob storage", Long: exportHelp,
 		Example: "  tenure checkpoint export orders/billing billing.jsonl\n" +
@@ -84,11 +95,12 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 		RunE: func(command *cobra.Command, args []string) error {
 			file := append(args, "-")[1]
 			if isContainer(file) {
-				if err := checkNames(names, args[0]); err != nil {
+				if err := checkNames(f.names, args[0]); err != nil {
 					return err
 				}
-			} else if dryRun || names != "" {
-				return problem.Misuse("--dry-run and --names are only for containers", "Pass a container URL as FILE.")
+			} else if f != (exportFlags{}) {
+				return problem.Misuse("--allow-rewind, --dry-run and --names are only for containers",
+					"Pass a container URL as FILE.")
 			}
 
 			return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
@@ -99,7 +111,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 
 				switch {
 				case isContainer(file):
-					return s.exportToBlobs(file, snapshot, names, dryRun)
+					return s.exportToBlobs(file, snapshot, f)
 				case file == "-":
 					return s.printRecords(snapshot, inspect.PartitionNames(snapshot))
 				}
@@ -109,9 +121,10 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 		},
 	}
 
-	command.Flags().StringVar(&names, "names", "",
+	command.Flags().BoolVar(&f.allowRewind, "allow-rewind", false, allowRewindUsage)
+	command.Flags().StringVar(&f.names, "names", "",
 		"the `spelling` of blob names that the fleet's client reads: lowercase or exact; required for a container")
-	command.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes in the container without making them")
+	command.Flags().BoolVar(&f.dryRun, "dry-run", false, "show the changes in the container without making them")
 	return a.takes(command, groupArgument(), pathArgument("FILE").optional())
 }
 
@@ -214,9 +227,9 @@ func checkReadable(s *groups.Snapshot) error {
 }
 
 // exportToBlobs writes the checkpoints to a container.
-func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, names string, dryRun bool) error {
+func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, f exportFlags) error {
 	spelling := record.FoldGroup(s.group)
-	if names == exactNames {
+	if f.names == exactNames {
 		// s.group is case-folded, so parse the name again as the user wrote it.
 		spelling, _ = tenure.ParseGroup(s.called)
 	}
@@ -250,31 +263,59 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, na
 		return fmt.Errorf("nothing was written: %w", err)
 	}
 
-	if dryRun {
+	changed, refusal := f.changesTo(found, wanted)
+	if f.dryRun {
 		t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW"}}
 		for _, c := range wanted {
 			now := found.Checkpoints[c.PartitionID]
 			t.Add(c.PartitionID, inspect.FormatPosition(now.Position), inspect.FormatPosition(c.Position))
 		}
 
-		return s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) })
+		return cmp.Or(s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) }), refusal)
+	}
+
+	if refusal != nil {
+		return refusal
 	}
 
 	if owned := filterPartitions(snapshot, inspect.PartitionNames(snapshot), isOwned); len(owned) > 0 {
 		s.log.Warn("partitions still have owners, whose next checkpoints are not exported", zap.Int("partitions", len(owned)))
 	}
 
-	if err := s.printReplacedBlobs(found, wanted); err != nil {
+	if err := s.printReplacedBlobs(found, changed); err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
 
-	if err := container.Write(bounded, spelling, wanted); err != nil {
+	if err := container.Write(bounded, spelling, changed); err != nil {
 		return fmt.Errorf("not all checkpoints were written, run the command again: %w", err)
 	}
 
-	s.notef("%s written under %v, from revision %d",
-		screen.Count(len(wanted), "checkpoint", "checkpoints"), spelling, snapshot.Revision)
+	s.notef("%s written under %v, from revision %d, %d unchanged",
+		screen.Count(len(changed), "checkpoint", "checkpoints"), spelling, snapshot.Revision, len(wanted)-len(changed))
 	return nil
+}
+
+// changesTo returns the checkpoints that a container does not have yet, or an error if it must not get them.
+func (f exportFlags) changesTo(found *transfer.Contents, wanted []tenure.Checkpoint) ([]tenure.Checkpoint, error) {
+	var changed []tenure.Checkpoint
+	var lowered []string
+
+	for _, c := range wanted {
+		stored := found.Checkpoints[c.PartitionID]
+
+		switch direction := transfer.DirectionOf(stored.Position, c.Position); {
+		case direction == transfer.Back && !f.allowRewind:
+			lowered = append(lowered, describeRewind(stored, c))
+		case direction != transfer.Nowhere, transfer.Completes(stored.Position, c.Position):
+			changed = append(changed, c)
+		}
+	}
+
+	if len(lowered) > 0 {
+		return nil, rewindError(lowered)
+	}
+
+	return changed, nil
 }
 
 // printReplacedBlobs prints what a container has in place of the wanted checkpoints, in the format of an export.
@@ -310,7 +351,8 @@ and last_modified_time differ afterwards, because they describe the import. A li
 handwritten line that would drop an offset needs --source or --no-offset.
 
 If the file is an export of the same group, exactly-once handlers can still detect a restore of
-their Postgres database. Any other import acts like a reset. See docs/exactly-once.md.
+their Postgres database. Any other import acts like a reset, and needs --ignore-ledger for the
+checkpoints of such a handler. See "Rename a group" in docs/operations.md.
 
 If FILE is the URL of an Azure Blob storage container, the command reads the checkpoints written by
 the Event Hubs clients for Go, .NET, Java, JavaScript and Python, and by current versions of Azure
@@ -326,8 +368,9 @@ hub's creation time, which reveals whether the hub was deleted and recreated.
 type importFlags struct {
 	rewriteFlags
 
-	source   consume.Flags
-	anyGroup bool
+	source consume.Flags
+
+	anyGroup, ignoreLedger, allowRewind bool
 }
 
 func (a *app) checkpointImportCommand() *cobra.Command {
@@ -349,6 +392,10 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 	f.defineNoOffset(command.Flags())
 	f.source.Define(command.Flags(), "", "the stream to read missing offsets from")
 	command.Flags().BoolVar(&f.anyGroup, "any-group", false, "accept a file that was exported from another group")
+	command.Flags().BoolVar(&f.ignoreLedger, "ignore-ledger", false,
+		"accept that checkpoints lose track of what an exactly-once handler has applied")
+	command.Flags().BoolVar(&f.allowRewind, "allow-rewind", false, allowRewindUsage)
+
 	return a.takes(command, groupArgument(), pathArgument("FILE"), partitionArgument().repeated().optional())
 }
 
@@ -474,28 +521,7 @@ func (s *groupScope) noteNotImported(file string, inFile []string) {
 func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) error {
 	snapshot := s.mirror.Snapshot()
 	for i, t := range targets {
-		// The partition's history shows who set the checkpoint.
-		c := t.Checkpoint
-		c.OwnerID = operator()
-		c.Group = s.group
-		targets[i].Checkpoint = c
-
-		// Only a handwritten line can lack its offset by accident.
-		targets[i].isCopy = areBlobs || !c.LastModifiedTime.IsZero()
-
-		// A blob has no generation. If we import it again, the one that --source has added the first time must stay.
-		if stored := snapshot.Checkpoints[c.PartitionID]; areBlobs && inspect.SamePosition(c, stored) {
-			c.Position = stored.Position
-		}
-
-		// Only a line of the same group restores records. Anything else acts like a reset. Another group's ledger summary
-		// would look like a database restore, and its request is not for this ledger.
-		if areBlobs || t.Checkpoint.Group != s.group {
-			c.State.Ledger = ""
-			c.State.Forget = ""
-			c.State.Retries = ""
-			targets[i].PartitionRecords = snapshot.RecordsAfter(c)
-		}
+		targets[i] = f.importedAs(snapshot, t, areBlobs)
 	}
 
 	err := s.resolve(f.rewriteFlags, &f.source, targets,
@@ -515,12 +541,57 @@ func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) 
 		return advice.Text(noOffsetHint + "Otherwise add the offsets to the lines, or look them up with --source.")
 	}
 
+	// If an owner that --force displaces has stored another checkpoint meanwhile, that must not be lowered either.
+	if areBlobs && !f.allowRewind {
+		r.onlyForward = true
+		r.derive = func(_ *groups.Snapshot, t target) (tenure.Checkpoint, error) { return t.Checkpoint, nil }
+	}
+
 	// Without its kind, a group that was deleted would accept the wrong members until its own have returned.
 	if kind := targets[0].Kind; kind != "" {
 		r.ops = []clientv3.Op{s.store.RestoreKind(s.group, kind)}
 	}
 
 	return s.rewrite(r)
+}
+
+// importedAs returns the records that a line or a blob becomes in a group.
+func (f *importFlags) importedAs(group *groups.Snapshot, t target, isBlob bool) target {
+	c := t.Checkpoint
+	stored := group.RecordsOf(c.PartitionID)
+	at := stored.Checkpoint.Position
+
+	// Only a handwritten line can lack its offset by accident.
+	t.isCopy = isBlob || !c.LastModifiedTime.IsZero()
+
+	switch {
+	case isBlob && transfer.DirectionOf(at, c.Position) == transfer.Nowhere:
+		// A blob has only a position. If we import it again, all that the checkpoint has gained since then must stay.
+		t.PartitionRecords = stored
+		if transfer.Completes(at, c.Position) {
+			t.Checkpoint.Position = c.Position.WithGeneration(at.Generation())
+		}
+
+	case isBlob || c.Group != group.Group:
+		// Only a line of the same group restores records. Anything else acts like a reset. Another group's ledger summary
+		// would look like a database restore, and its request is not for this ledger.
+		hasLedger := c.State.Ledger != "" || stored.Checkpoint.State.Ledger != ""
+		t.dropsLedger = hasLedger && !f.ignoreLedger
+
+		if c.State.Ledger != ledger.JobMark {
+			c.State.Ledger = ""
+		}
+
+		c.State.Forget = ""
+		c.State.Retries = ""
+		t.PartitionRecords = group.RecordsAfter(c)
+	}
+
+	// The partition's history shows who set the checkpoint.
+	t.Checkpoint.OwnerID = operator()
+	t.Checkpoint.Group = group.Group
+
+	return t
 }
 
 // readFile reads the records of a file, which must have some.

@@ -131,3 +131,23 @@ func TestExport_RequiresSpellingOfNames(t *testing.T) {
 	// A file has no blob names.
 	export("ns.example/orders/$Default", "--names", "exact").require(t, exitUsage, "only for containers")
 }
+
+func TestCheckpointImport_RefusesToDropLedgerSummary(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put("/tenure/v1/local/orders/once/checkpoint/0", `{"sequence_number":7,"ledger":"record=a"}`)
+	s.put("/tenure/v1/local/orders/plain/checkpoint/0", `{"sequence_number":9}`)
+
+	once, plain := filepath.Join(t.TempDir(), "once"), filepath.Join(t.TempDir(), "plain")
+	s.operate("checkpoint export orders/once "+once).require(t, 0)
+	s.operate("checkpoint export orders/plain "+plain).require(t, 0)
+
+	// The summary is in the file, or in the checkpoint that would be replaced.
+	for _, args := range []string{"orders/plain " + once, "orders/once " + plain} {
+		s.operate("checkpoint import --any-group --force "+args).require(t, exitUsage, "Rename a group", "--ignore-ledger")
+		s.operate("checkpoint import --any-group --ignore-ledger "+args).require(t, 0)
+	}
+
+	// The group's own export needs no flag.
+	s.operate("checkpoint import orders/once "+once).require(t, 0)
+}

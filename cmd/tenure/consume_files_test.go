@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,10 +15,14 @@ import (
 )
 
 // consumeFiles starts "tenure consume" for a directory.
-func (f *fleet) consumeFiles(dir string) *runner {
+func (f *fleet) consumeFiles(dir string, flags ...string) *runner {
 	f.t.Helper()
-	return f.start("consume", "--source", "files:"+dir, "--group", "orders/billing", "--ttl", f.ttl.String(),
-		"--checkpoint-interval", "10ms")
+	args := []string{
+		"consume", "--source", "files:" + dir, "--group", "orders/billing", "--ttl", f.ttl.String(),
+		"--checkpoint-interval", "10ms",
+	}
+
+	return f.start(slices.Concat(args, flags)...)
 }
 
 // printsNext checks the bodies of the next events that the command prints.
@@ -131,4 +136,19 @@ func TestConsume_MemberGetsOnlyFilesThatItSees(t *testing.T) {
 	for _, r := range []*runner{first, second} {
 		require.NotContains(t, r.stderr.String(), "reading failed")
 	}
+}
+
+func TestConsume_SaysThatFromHasNoEffect(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	dir := folderWith(t, map[string]string{"a": "one\n"})
+
+	first := f.consumeFiles(dir, "--from", "earliest")
+	first.printsNext("one")
+	first.terminate()
+	require.NotContains(t, first.stderr.String(), "--from")
+
+	second := f.consumeFiles(dir, "--from", "earliest")
+	second.logged("--from has no effect", 1)
+	second.logged("tenure checkpoint reset", 1)
 }

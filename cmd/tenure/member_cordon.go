@@ -15,19 +15,24 @@ import (
 
 const cordonHelp = `Cordon members, so that they are assigned no more partitions. They keep the partitions that they
 own, up to their share. The cordon applies to the owner ID and survives restarts. It lasts until
-"tenure member uncordon", or for the duration given by --for.`
+"tenure member uncordon", or for the duration given by --for.
+
+To let a new fleet start idle, cordon its owner IDs with --force before you start it.`
 
 func (a *app) memberCordonCommand() *cobra.Command {
-	command := a.operatorCommand(&operatorFlags{sets: true}, &cobra.Command{
+	f := operatorFlags{sets: true}
+	command := a.operatorCommand(&f, &cobra.Command{
 		Use: "cordon", Short: "Stop members from getting more partitions", Long: cordonHelp,
 		Example: `  tenure member cordon orders/billing pod-1 --reason "node restarts at noon" --for 2h`,
 	}, (*operation).cordon)
 
+	command.Flags().BoolVar(&f.force, "force", false, "also accept owner IDs that have not joined yet")
 	return a.takes(command, groupArgument(), memberArgument().repeated())
 }
 
 func (s *operation) cordon(members []string) error {
-	if err := control.Check(s.mirror.Snapshot(), "member", members...); err != nil {
+	if err := control.Check(s.mirror.Snapshot(), "member", members...); err != nil && !s.flags.force {
+		s.notef("to cordon a member before it joins, add --force")
 		return err
 	}
 

@@ -91,3 +91,25 @@ func TestMemberDrain_IgnoresPausedPartitionOfAbsentMember(t *testing.T) {
 	s.put(billingKeys+"control/pause/3", `{}`)
 	s.operate("member drain orders/billing pod-3").require(t, exitOK)
 }
+
+func TestMemberCordon_LetsNewMemberStartIdle(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 6)
+	f.run("--owner-id", "blue", "--", "sh", "-c", beater)
+	f.awaitBeats(nil)
+
+	// An unknown name is usually a typing error.
+	f.operate("member cordon orders/billing green").require(t, exitUsage, "before it joins, add --force")
+	f.operate("member cordon orders/billing green --force").require(t, 0)
+
+	// Green gets nothing, even in a plan that is made after it has joined.
+	green := f.run("--owner-id", "green", "--", "sh", "-c", beater)
+	green.logged("joined", 1)
+	f.run("--owner-id", "gray", "--", "sh", "-c", beater).logged("joined", 1)
+	f.operate("member drain orders/billing blue").require(t, 0)
+	require.Equal(t, map[string]int{"gray": 6}, f.shares())
+
+	f.operate("member uncordon orders/billing green").require(t, 0)
+	f.operate("member drain orders/billing gray").require(t, 0)
+	require.Equal(t, map[string]int{"green": 6}, f.shares())
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
@@ -188,4 +189,55 @@ func TestRunJob_BriefErrorKeepsSlot(t *testing.T) {
 	const script = `echo "$TENURE_WORKER_PARTITION" >>"$BEATS/paid"; [ "$(wc -l <"$BEATS/paid")" -gt 2 ]`
 	require.NoError(t, f.runJob(script, "--max-attempts", "5").ended())
 	require.Equal(t, []string{"0", "0", "0", "1"}, f.paid())
+}
+
+// Three hosts have the same crontab.
+func TestRunJob_RetriesFailedPartsOnlyWithFlag(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	f.proceed()
+
+	for range 3 {
+		f.runJob(payment+"; false").requireExit(int(problem.Job), "1 of 1 parts have failed", "with --retry-failed")
+	}
+	require.Equal(t, []string{"0"}, f.paid())
+
+	require.NoError(t, f.runJob(payment, "--retry-failed").ended())
+	require.Equal(t, []string{"0", "0"}, f.paid())
+}
+
+func TestRunJob_RefusesOtherNumberOfPartitions(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+	f.proceed()
+	require.NoError(t, f.runJob(payment).ended())
+
+	for _, count := range []string{"1", "3"} {
+		f.runJob(payment, "--partitions", count).requireExit(exitUsage, "Continue with --partitions 2", "--partition-ids")
+	}
+
+	// Both next steps work.
+	require.NoError(t, f.runJob(payment).ended())
+	require.NoError(t, f.start("run", "--group", "orders/billing", "--endpoints", f.endpoints, "--on-exit", "finish",
+		"--partition-ids", "0,1,2", "--", "sh", "-c", payment).ended())
+	require.Equal(t, []string{"0", "1", "2"}, f.paid())
+}
+
+func TestRunJob_WithoutProgressAcceptsMorePartitions(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	f.runJob("false").requireExit(int(problem.Job))
+
+	require.NoError(t, f.runJob("true", "--partitions", "2", "--retry-failed").ended())
+}
+
+// requireExit waits until the command has failed.
+func (r *runner) requireExit(status int, words ...string) {
+	r.t.Helper()
+	require.Error(r.t, r.ended())
+	require.Equal(r.t, status, r.ProcessState.ExitCode())
+
+	for _, word := range words {
+		require.Contains(r.t, r.stderr.String(), word)
+	}
 }

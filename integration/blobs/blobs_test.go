@@ -116,6 +116,7 @@ func (s *blobContainer) javascript(args ...string) []byte {
 type result struct {
 	out, log string
 	failed   bool
+	status   int
 }
 
 // run runs a tenure command, with or without the key of the storage account.
@@ -130,7 +131,7 @@ func (s *blobContainer) run(withKey bool, args ...string) result {
 	command.Stdout, command.Stderr = &out, &log
 	err := command.Run()
 	require.NotContains(s.test.t, log.String(), azurite.Key, "the output contains the key")
-	return result{out.String(), log.String(), err != nil}
+	return result{out.String(), log.String(), err != nil, command.ProcessState.ExitCode()}
 }
 
 func (s *blobContainer) mustRun(withKey bool, args ...string) string {

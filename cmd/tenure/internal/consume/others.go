@@ -56,6 +56,8 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 		return sharedProblem(fmt.Sprintf("other programs consume in group %v", group), others)
 	}
 
+	c.reportResume(ctx, group)
+
 	running, end := context.WithCancel(ctx)
 	defer end()
 
@@ -77,6 +79,17 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 	}
 
 	return err
+}
+
+// reportResume calls OnResume if the group has checkpoints. If they cannot be read, the member will report that.
+func (c *Config) reportResume(ctx context.Context, group tenure.Group) {
+	if c.OnResume == nil {
+		return
+	}
+
+	if found, err := groups.New(c.Store.Session()).Read(ctx, group); err == nil && len(found.Checkpoints) > 0 {
+		c.OnResume(group, len(found.Checkpoints))
+	}
 }
 
 func sharedProblem(what string, others []string) error {

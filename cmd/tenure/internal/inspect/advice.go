@@ -72,7 +72,7 @@ func (c Condition) remedy(t target, now time.Time) []advice.Advice {
 	var all []advice.Advice
 	switch {
 	case c.State == Failed:
-		all = steps(advice.Run("Run the job again once it has ended, or retry now:", "tenure partition retry",
+		all = steps(advice.Run("Retry after a fix, and run the job again if it has ended:", "tenure partition retry",
 			t.operands()...))
 	case c.Paused:
 		all = steps(advice.Run("Its owner has paused it. Events may be missed or applied twice unless you have done what "+
