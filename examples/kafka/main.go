@@ -77,9 +77,11 @@ func run(ctx context.Context) error {
 	case "import-offsets":
 		return topic.ImportOffsets(ctx, etcd)
 	case "export-offsets":
-		return topic.ExportOffsets(ctx, etcd)
+		return topic.ExportOffsets(ctx, etcd, false)
+	case "export-offsets --allow-rewind":
+		return topic.ExportOffsets(ctx, etcd, true)
 	default:
-		return fmt.Errorf("the arguments are %q: want none, import-offsets or export-offsets", command)
+		return fmt.Errorf("the arguments are %q: want none, import-offsets or export-offsets [--allow-rewind]", command)
 	}
 }
 

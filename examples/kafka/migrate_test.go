@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -46,8 +47,12 @@ func playThereAndBack(t *testing.T, broker *kafkatest.Broker) {
 	// Kafka's group takes over again.
 	p.produce(10)
 	p.migrate("export-offsets")
+	p.migrate("export-offsets")
 	p.applyInKafkaGroup(20, kgo.NewOffset().AtEnd()).Close()
 	p.requireExactlyOnce()
+
+	// Another export would now repeat those records.
+	p.requireRefusal("export-offsets", "add --allow-rewind")
 
 	// A second attempt must delete the checkpoints of the first.
 	p.produce(10)
@@ -76,6 +81,12 @@ func playOutOfRange(t *testing.T, broker *kafkatest.Broker) {
 	p.requireRefusal("import-offsets", "but ends at")
 	commit(10)
 	p.migrate("import-offsets")
+
+	// An export that is meant to repeat records lowers the offset, so that another one finds it equal.
+	p.operate("checkpoint reset", "0", "--to", "sequence:4", "--no-offset")
+	p.requireRefusal("export-offsets", "from offset 10 to 5")
+	p.migrate("export-offsets --allow-rewind")
+	p.migrate("export-offsets")
 
 	// The topic is recreated, and is empty at the export. Only partition 0 has a checkpoint, from the old topic.
 	p.recreateTopic()
@@ -113,7 +124,7 @@ func (p *play) applyInKafkaGroup(n int, fallback kgo.Offset) *kgo.Client {
 
 // runExample runs a command of the example, and returns its output.
 func (p *play) runExample(command string) (string, error) {
-	cmd := testkit.Command(os.Args[0], command)
+	cmd := testkit.Command(os.Args[0], strings.Fields(command)...)
 	cmd.Env = append([]string{exampleEnv + "=1"}, p.env...)
 
 	out, err := cmd.CombinedOutput()

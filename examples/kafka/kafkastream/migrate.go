@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
@@ -16,9 +17,9 @@ import (
 // stopped, and Tenure's must have no checkpoints. A partition without a committed offset starts at its first record.
 func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client) error {
 	return s.whileStopped(ctx, etcd, func(claims map[int32]*etcdstore.Claim) error {
-		committed, err := kadm.NewClient(s.client).FetchOffsets(ctx, s.group)
-		if err := errors.Join(err, committed.Error()); err != nil {
-			return fmt.Errorf("fetch the offsets of Kafka group %s: %w", s.group, err)
+		committed, err := s.fetchOffsets(ctx)
+		if err != nil {
+			return err
 		}
 		if len(committed[s.topic]) == 0 {
 			return fmt.Errorf("the Kafka group %s has no offsets for topic %s: check both names", s.group, s.topic)
@@ -57,7 +58,10 @@ func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client) error
 
 // ExportOffsets commits the checkpoints as the offsets of the Kafka group with the same name. Both groups must be
 // stopped. Kafka's consumers repeat the records that were handled ahead of a checkpoint, as with Concurrency.
-func (s *Stream) ExportOffsets(ctx context.Context, etcd *clientv3.Client) error {
+//
+// Unless allowRewind is set, it commits nothing if Kafka's group is further on in any partition, as it is if its
+// consumers have run since an earlier export.
+func (s *Stream) ExportOffsets(ctx context.Context, etcd *clientv3.Client, allowRewind bool) error {
 	return s.whileStopped(ctx, etcd, func(claims map[int32]*etcdstore.Claim) error {
 		var offsets kadm.Offsets
 		var hasCheckpoints bool
@@ -80,8 +84,41 @@ func (s *Stream) ExportOffsets(ctx context.Context, etcd *clientv3.Client) error
 		if !hasCheckpoints {
 			return fmt.Errorf("group %v has no checkpoints: check its name and the etcd prefix", s.Source().Group)
 		}
-		return kadm.NewClient(s.client).CommitAllOffsets(ctx, s.group, offsets)
+		return s.commitOffsets(ctx, offsets, allowRewind)
 	})
+}
+
+// commitOffsets commits the offsets that differ from those of Kafka's group. It checks all of them first.
+func (s *Stream) commitOffsets(ctx context.Context, offsets kadm.Offsets, allowRewind bool) error {
+	committed, err := s.fetchOffsets(ctx)
+	if err != nil {
+		return err
+	}
+
+	var changed kadm.Offsets
+	for _, next := range offsets.Sorted() {
+		switch stored, found := committed.Lookup(s.topic, next.Partition); {
+		case found && stored.At > next.At && !allowRewind:
+			return fmt.Errorf("partition %d of Kafka group %s would move back from offset %d to %d, so nothing was "+
+				"committed: to repeat those records, add --allow-rewind", next.Partition, s.group, stored.At, next.At)
+		case !found || stored.At != next.At:
+			changed.Add(next)
+		}
+	}
+
+	if len(changed) == 0 {
+		return nil
+	}
+	return kadm.NewClient(s.client).CommitAllOffsets(ctx, s.group, changed)
+}
+
+// fetchOffsets returns the committed offsets of Kafka's group, which need not exist.
+func (s *Stream) fetchOffsets(ctx context.Context) (kadm.OffsetResponses, error) {
+	committed, err := kadm.NewClient(s.client).FetchOffsets(ctx, s.group)
+	if err := errors.Join(err, committed.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return nil, fmt.Errorf("fetch the offsets of Kafka group %s: %w", s.group, err)
+	}
+	return committed, nil
 }
 
 // withinBounds returns the position in the current log after which all unhandled records follow. last may be zero.
