@@ -14,6 +14,9 @@ lock's lease can expire:
 		// The printer was busy for 5 s.
 	}
 
+The key is used as it is, so that etcd's concurrency.Mutex can share the lock. TENURE_PREFIX does not apply to it:
+environments that share an etcd need different keys.
+
 Every caller runs the function, one after another. A lock provides mutual exclusion, not deduplication: if several
 processes send the same daily report, the function must check a marker key, and write that key with [Lock.Fence].
 
@@ -29,7 +32,8 @@ campaigns again after an outage or a lost lock:
 		// writeReports has failed, or the configuration is wrong. A shutdown is not an error.
 	}
 
-[Holder] returns the name of the current holder or leader.
+[Holder] returns the name of the current holder or leader. Lead can share its key with etcd's concurrency.Election, whose
+Leader method then returns Tenure's record as JSON. So move the followers to Holder first.
 
 A process can be paused at any point of the function, and continue after another one has acquired the lock. If that
 could do harm, protect each write with [Lock.Fence] in etcd, or with [Lock.FencingToken] in another system.

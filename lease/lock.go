@@ -71,6 +71,8 @@ func (l *Lock) Fence() clientv3.Cmp {
 // WithLock acquires the lock, calls fn, and releases the lock when fn returns or panics. Callers acquire the lock in
 // FIFO order, and each of them calls fn. The lock is not reentrant: a nested call with the same key deadlocks.
 //
+// key is used as it is. TENURE_PREFIX does not apply, so environments that share an etcd need different keys.
+//
 // ctx limits both the wait and fn. To limit only the wait, set [LockOptions].MaxWait, or work with [Lock.Owned]. fn's
 // context is also canceled, with the cause [ErrLockLost], before the lease can expire, and within a second if an
 // operator deletes the lock's record or revokes its lease. A paused process can still overlap with the next holder: use
@@ -113,7 +115,7 @@ func WithLock(
 
 // Lead campaigns for the lock until ctx is canceled, and calls fn each time it becomes the leader. fn's context is
 // canceled as for [WithLock]. If the lock is lost, Lead waits for fn to return, logs its error, and campaigns again. It
-// also survives outages and temporarily rejected credentials.
+// also survives outages and temporarily rejected credentials. As for WithLock, key gets no prefix.
 //
 // If fn returns while it is still the leader, Lead resigns and returns fn's result, and the next candidate takes over.
 // To remain the leader, fn must retry its own failures and return only when its context is canceled. If fn returns an

@@ -10,6 +10,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"path"
 	"syscall"
 	"time"
 
@@ -33,7 +34,10 @@ func run(ctx context.Context) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	return lease.Lead(ctx, etcd, "/labels/printer", func(ctx context.Context, _ *lease.Lock) error {
+	// A lock's key gets no prefix. Add it, so that staging and production each have a leader.
+	key := path.Join(etcdenv.SettingsOf(etcd).Prefix, "labels/printer")
+
+	return lease.Lead(ctx, etcd, key, func(ctx context.Context, _ *lease.Lock) error {
 		return printLabels(ctx) // Only one process prints.
 	}, nil)
 }

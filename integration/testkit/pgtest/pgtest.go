@@ -121,6 +121,9 @@ func (s *Server) write(path, text string) error {
 	return os.Chown(path, int(s.account.Uid), int(s.account.Gid))
 }
 
+// Programs returns the folder with the server's programs, such as psql.
+func (s *Server) Programs() string { return s.binaries }
+
 func (s *Server) data() string { return filepath.Join(s.dir, "data") }
 
 func (s *Server) command(name string, args ...string) *exec.Cmd {
