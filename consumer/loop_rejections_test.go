@@ -185,3 +185,31 @@ func TestStartAfter_SnapshotsOnTimerLoseNoRejectedEvents(t *testing.T) {
 		})
 	}
 }
+
+func TestNack_DelayIsKeptIfPendingSkipsFail(t *testing.T) {
+	t.Parallel()
+
+	for name, onSkipErr := range map[string]error{"OnSkip fails": errBroken, "they outlast the drain timeout": nil} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			h, calls := w.loop()
+			w.start(backlog(10), h.OnSkip(func(context.Context, event, error) error {
+				pass(10 * time.Second)
+				return onSkipErr
+			}), options{})
+
+			// A response rejects five events for good, and asks for an hour's delay for an earlier one.
+			call := <-calls
+			events := call.receive(10)
+			for _, e := range events[5:] {
+				e.Nack(errRejected)
+			}
+
+			events[0].Nack(tenure.RetryAfter(time.Hour, errBroken))
+			askedAt := time.Now()
+
+			// The skips end the run with another error, which must not replace the delay.
+			<-calls
+			require.GreaterOrEqual(t, time.Since(askedAt), time.Hour)
+		})
+	}
+}
