@@ -213,3 +213,37 @@ func TestNack_DelayIsKeptIfPendingSkipsFail(t *testing.T) {
 		})
 	}
 }
+
+// A function rejects every tenth of 1,000 events. Their skips take 100 s, which is more than its ackWait.
+func TestNack_SkipsCountTowardAckWait(t *testing.T) {
+	t.Parallel()
+
+	validate := func(e received) {
+		if e.Value%10 == 9 {
+			e.Nack(errRejected)
+		}
+	}
+
+	start := func(w *world, run loopFunc) {
+		w.start(backlog(1000), consumer.Loop(time.Minute, run).OnSkip(deadLetterIn(time.Second)), options{})
+		pass(5 * time.Minute)
+	}
+
+	subtest(t, "a batch never becomes full", func(_ *testing.T, w *world) {
+		start(w, func(ctx context.Context, r *receiver) error {
+			return inBatchesOf(1, func(events []received) {
+				validate(events[0])
+				if events[0].Value == 999 {
+					r.AckAll()
+				}
+			})(ctx, r)
+		})
+
+		w.requireBlamed(0, "not acknowledged")
+	})
+
+	subtest(t, "a timer gets through", func(_ *testing.T, w *world) {
+		start(w, flushing(30*time.Second, validate, func() {}))
+		w.requireCheckpoint(999)
+	})
+}
