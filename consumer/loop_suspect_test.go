@@ -153,3 +153,24 @@ func TestLoop_RetryAfterReplacesBackoffAfterProgress(t *testing.T) {
 		require.Greater(t, w.checkpoint().SequenceNumber, int64(4500))
 	})
 }
+
+func TestStartAfter_SnapshotPastRefusedSkipGetsSingleEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// A bad release rejects 100 events. The eleventh skip is refused.
+		_, call, calls := w.startLoop(backlog(1000), options{})
+		for _, e := range call.receive(100) {
+			e.Nack(errRejected)
+		}
+
+		// Its snapshot has passed them all. If each run got another 100, it would lose those too.
+		for last := int64(99); last < 103; last++ {
+			call = <-calls
+			require.NoError(t, call.StartAfter(tenure.At(last)))
+
+			events, err := call.Receive(call.ctx, 100)
+			require.NoError(t, err)
+			require.Equal(t, []int64{last + 1}, valuesOf(events))
+			events[0].Nack(errRejected)
+		}
+	})
+}
