@@ -37,9 +37,10 @@ func (d *delivery[T]) inheritSuspect() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	// The partition may have had other owners, which got past it long ago.
+	// The partition may have had other owners, which got past it long ago. Only the checkpoint shows that. A bad
+	// release may have saved a snapshot after the suspect, and would lose a whole Receive with each restart.
 	found, _ := d.consumer.suspects.LoadAndDelete(d.partition.ID)
-	if s, exists := found.(*suspect); exists && d.start.SequenceNumber() <= s.number {
+	if s, exists := found.(*suspect); exists && d.progress.stored.SequenceNumber() <= s.number {
 		d.window.suspect = s
 	}
 }
