@@ -161,6 +161,11 @@ func (l *eventLog) useEmptyDatabase(s step) {
 		return
 	}
 
+	// If the group has never used the database, that has no backup to return to. To the consumer, it would be a new one.
+	if len(l.database.records) == 0 {
+		return
+	}
+
 	backup := l.database
 	l.database = database{id: emptyDatabase}
 	l.epoch++
