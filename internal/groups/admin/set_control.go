@@ -136,6 +136,30 @@ func removeControl(
 	})
 }
 
+// SetStuckAfter sets [groups.Controls].StuckAfter, see [groups.EncodeStuckAfter]. A limit of 0 deletes the record.
+//
+// Errors: the same as for [SetControl].
+func SetStuckAfter(ctx context.Context, s *groups.Store, group tenure.Group, limit time.Duration) error {
+	if err := validate.Group(group).Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Session.Enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	return changeControls(ctx, s, group, []string{groups.ControlStuckAfter}, func(name string) clientv3.Op {
+		key := s.Session.Keys.Control(group, name)
+		if limit == 0 {
+			return clientv3.OpDelete(key)
+		}
+
+		return clientv3.OpPut(key, string(groups.EncodeStuckAfter(limit)))
+	})
+}
+
 func validateControl(group tenure.Group, kind groups.ControlKind, names []string) *validate.Problems {
 	p := validate.Group(group)
 	field := "PartitionID"
