@@ -54,6 +54,7 @@ func (s *poll[T]) validate(problems *validate.Problems) {
 
 func (s *poll[T]) Source() Source {
 	source := s.source
+	source.pollInterval = s.interval
 
 	// New cannot validate a stream that is wrapped in another. Run then fails as soon as it lists the partitions.
 	problems := new(validate.Problems)

@@ -158,6 +158,9 @@ type Source struct {
 	// ChecksGeneration states that a reader fails rather than return events of another generation than the one that it was
 	// opened in. That saves the call of Bounds after each page with events.
 	ChecksGeneration bool
+
+	// pollInterval is set by [Poll]. It is here so that it survives a wrapper of that stream.
+	pollInterval time.Duration
 }
 
 // Reader reads one partition. Its methods are never called concurrently.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
@@ -75,7 +76,7 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
 	if after.IsZero() {
 		r.start = configuredStart(r.stream.options.StartPositions, r.partition.ID)
 		r.partition.Logger().Info("starting without a checkpoint", zap.String("start", describe(r.start)))
-		return nil
+		return r.resolveStartAtEnd(ctx)
 	}
 
 	// Whether the number that is stored with offset -1 can be kept depends on which events have expired.
@@ -95,7 +96,65 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
 		r.state = startChanged
 	}
 
+	if !r.last.HasSequenceNumber() {
+		return r.resolveStartAtEnd(ctx)
+	}
+
 	return nil
+}
+
+// resolveStartAtEnd makes the first page report the partition's last event, if the reader starts after that. Otherwise
+// a quiet partition would have no sequence number in its checkpoint, and all its old events would count as lag.
+func (r *reader) resolveStartAtEnd(ctx context.Context) error {
+	// Bounds has just cached the properties.
+	since := r.hubCheckedAt
+
+	// If the time is still to come, a checkpoint would make us deliver the events that arrive until then. If our clock is
+	// ahead of the hub's, we deliver those within the difference. No clock can make us miss one.
+	if at := r.start.EnqueuedTime; at != nil {
+		if time.Now().Before(*at) {
+			return nil
+		}
+
+		if at.After(since) {
+			since = *at
+		}
+	}
+
+	properties, err := r.stream.client.PartitionProperties(ctx, r.partition.ID, since)
+	if err != nil || !isAfterLastEvent(r.start, properties) {
+		return err
+	}
+
+	last := tenure.At(properties.LastEnqueuedSequenceNumber).WithOffset(properties.LastEnqueuedOffset)
+	if properties.IsEmpty {
+		last = beforeRetained(properties)
+	}
+
+	r.resumeAfter(last.WithGeneration(r.generation))
+	r.state = startChanged
+
+	return nil
+}
+
+// isAfterLastEvent reports whether a link would get none of the events that a partition has, and all later ones unless
+// it starts at a time in the future.
+func isAfterLastEvent(start azeventhubs.StartPosition, partition azeventhubs.PartitionProperties) bool {
+	switch {
+	case start.EnqueuedTime != nil:
+		// Event Hubs compares milliseconds.
+		order := partition.LastEnqueuedOn.Compare(start.EnqueuedTime.Truncate(time.Millisecond))
+		return partition.IsEmpty || order < 0 || (order == 0 && !start.Inclusive)
+	case start.Inclusive:
+		return false
+	case start.Offset != nil:
+		return *start.Offset == partition.LastEnqueuedOffset
+	case start.SequenceNumber != nil:
+		last := partition.LastEnqueuedSequenceNumber
+		return *start.SequenceNumber == last || (partition.IsEmpty && *start.SequenceNumber < last)
+	}
+
+	return false
 }
 
 // resumeAfter sets the position after which the next link starts.

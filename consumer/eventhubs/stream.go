@@ -141,6 +141,14 @@ func (s *Stream) Open(
 }
 
 func (s *Stream) lag(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+	// A partition that starts at a time in the future has no checkpoint, and none of its events is due.
+	if start := configuredStart(s.options.StartPositions, partition); after.IsZero() && start.EnqueuedTime != nil {
+		properties, err := s.client.PartitionProperties(ctx, partition, time.Now())
+		if err != nil || isAfterLastEvent(start, properties) {
+			return 0, err
+		}
+	}
+
 	return s.client.Lag(ctx, partition, after, nil)
 }
 
