@@ -26,7 +26,7 @@ namespace "local". You can omit any other namespace too if the rest of the name 
 
 func (a *app) groupCommand() *cobra.Command {
 	return commands("group", "Show and delete the groups that share an etcd", groupHelp,
-		a.groupListCommand(), a.groupShowCommand(), a.groupDeleteCommand())
+		a.groupListCommand(), a.groupShowCommand(), a.groupStuckAfterCommand(), a.groupDeleteCommand())
 }
 
 func (a *app) groupListCommand() *cobra.Command {

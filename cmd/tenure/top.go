@@ -29,8 +29,11 @@ Keys:
   /                     filter by any word in a row
   q                     quit
 
-A partition is STUCK once the command has watched it make no progress for 5 minutes, plus a Loop's
-ackWait, although it has work. LAG counts events, and BEHIND is the age of the oldest unhandled one.
+A partition is STUCK once the command has watched it make no progress for the group's limit (see
+"tenure group stuck-after") or else 5 minutes, although it has work. With --source eventhubs, it is
+LOSING EVENTS once the command has seen the hub delete unhandled events twice, 10 minutes apart.
+
+LAG counts events, and BEHIND is the age of the oldest unhandled one.
 Stuck and failing partitions are listed first and stay on screen. Owner names are shown
 without their common prefix. "tenure member list" shows them in full.
 
@@ -85,6 +88,7 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 		if stream != nil {
 			defer closeStream(stream)
 
+			config.Retention = stream.Retention
 			config.Lags = func(ctx context.Context, s *groups.Snapshot) (map[string]*int64, error) {
 				lags, err := lagsOf(ctx, stream, s)
 				if len(lags) > 0 {

@@ -54,6 +54,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
 		found.ReadOnly = true
 	case bounded.Err() != nil:
+		found.IsSlow = true
 		found.Blocked = problem.InEtcd(fmt.Sprintf("etcd responds, but needs more than %v to store a write", slowCommit),
 			"Its disks or the network between its nodes are too slow. See etcd_disk_wal_fsync_duration_seconds.")
 	default:

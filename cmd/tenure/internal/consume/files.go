@@ -14,6 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/internal/record/seqset"
@@ -176,3 +177,6 @@ func (*Files) Generation() string { return "" }
 
 // Close does nothing.
 func (*Files) Close(context.Context) error { return nil }
+
+// Retention implements [Stream].
+func (*Files) Retention(context.Context, []string) map[string]inspect.Retention { return nil }

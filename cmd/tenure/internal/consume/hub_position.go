@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
@@ -155,4 +156,16 @@ func (c *Client) Lag(
 	}
 
 	return lag, nil
+}
+
+// Retention implements [Stream]. It uses the properties that Lag has cached.
+func (c *Client) Retention(ctx context.Context, partitions []string) map[string]inspect.Retention {
+	all := make(map[string]inspect.Retention, len(partitions))
+	for _, id := range partitions {
+		if properties, err := c.PartitionProperties(ctx, id, time.Time{}); err == nil {
+			all[id] = inspect.RetentionOf(properties, c.Generation())
+		}
+	}
+
+	return all
 }

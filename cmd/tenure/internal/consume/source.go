@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
@@ -54,6 +55,9 @@ type Stream interface {
 
 	// Lag returns the number of a partition's events after a position, which may be zero, without the processed ranges.
 	Lag(ctx context.Context, partition string, after tenure.Position, processed []seqset.Range) (int64, error)
+
+	// Retention returns which events the partitions had at their last calls of Lag. It is empty if events never expire.
+	Retention(ctx context.Context, partitions []string) map[string]inspect.Retention
 
 	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time
 	// is zero. With a checkpoint there, a member resumes with the first event at or after the time.

@@ -62,7 +62,8 @@ func (t target) operands() []string { return append([]string{t.group}, t.ids...)
 // restart returns the advice to restart hung handlers. A graceful release would wait for them, and needs another
 // member.
 func (t target) restart() advice.Advice {
-	return advice.Run("If it hangs, restart it:", "tenure partition release", t.operands()...).With("--force")
+	return advice.Run("If it hangs, restart it, which discards its work since the last checkpoint:",
+		"tenure partition release", t.operands()...).With("--force")
 }
 
 // remedy returns what to do about partitions in a failing state.

@@ -16,6 +16,9 @@ type Etcd struct {
 	// Blocked is the reason why a fleet cannot write, or nil. etcd may still serve reads and renew leases.
 	Blocked *problem.Error
 
+	// IsSlow means that Blocked is only about the time that writes take.
+	IsSlow bool
+
 	// ReadOnly is set if this user has only read access, which is enough for a monitor but not for a fleet.
 	ReadOnly bool
 

@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -11,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
-	"github.com/tenure-go/tenure/internal/authfail"
+	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 var brokerPartitions = []string{"0", "1", "2", "3"}
@@ -27,6 +28,10 @@ type brokerState struct {
 	created time.Time
 	events  int64
 	err     error // of all requests
+
+	dropped int64           // events that have expired
+	added   []string        // partitions that only the monitor learns of
+	hangs   <-chan struct{} // if set, the members' requests wait for it, and ignore their contexts
 }
 
 func (b *broker) get() brokerState {
@@ -34,6 +39,15 @@ func (b *broker) get() brokerState {
 	defer b.mu.Unlock()
 
 	return b.state
+}
+
+// request is get for a member.
+func (b *broker) request() brokerState {
+	if s := b.get(); s.hangs != nil {
+		<-s.hangs
+	}
+
+	return b.get()
 }
 
 func (b *broker) change(change func(*brokerState)) {
@@ -63,15 +77,15 @@ func (b *broker) source(lag lagSource) consumer.Source {
 	}
 
 	source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
-		s := b.get()
-		return consumer.Bounds{Generation: s.generation(), Earliest: tenure.Earliest(), Latest: s.last()}, s.err
+		s := b.request()
+		return consumer.Bounds{Generation: s.generation(), Earliest: tenure.At(s.dropped - 1), Latest: s.last()}, s.err
 	}
 
 	return source
 }
 
 func (b *broker) fetch(_ context.Context, _ string, after tenure.Position) (page consumer.Page[int64], err error) {
-	s := b.get()
+	s := b.request()
 	switch {
 	case s.err != nil:
 		return page, s.err
@@ -79,7 +93,10 @@ func (b *broker) fetch(_ context.Context, _ string, after tenure.Position) (page
 		return page, &consumer.TruncatedError{Last: s.events - 1}
 	}
 
-	for n := after.SequenceNumber() + 1; n < s.events && len(page.Events) < 100; n++ {
+	first := max(after.SequenceNumber()+1, s.dropped)
+	page.Expired = first - after.SequenceNumber() - 1
+
+	for n := first; n < s.events && len(page.Events) < 100; n++ {
 		page.Events = append(page.Events, event{Value: n, Position: tenure.At(n), Key: strconv.FormatInt(n%10, 10)})
 	}
 
@@ -87,7 +104,16 @@ func (b *broker) fetch(_ context.Context, _ string, after tenure.Position) (page
 }
 
 //nolint:ireturn // The interface requires it.
-func (b *broker) Open(tenure.Group, *authfail.Log) (Hub, error) { return b, nil }
+func (b *broker) Open(group tenure.Group) (Hub, error) {
+	switch group.Stream {
+	case "silent":
+		return new(silentHub), nil
+	case "revoked":
+		return nil, hubclient.ErrUnauthorized
+	}
+
+	return b, nil
+}
 
 func (b *broker) Close(context.Context) error { return nil }
 
@@ -95,7 +121,9 @@ func (b *broker) GetEventHubProperties(
 	context.Context, *azeventhubs.GetEventHubPropertiesOptions,
 ) (azeventhubs.EventHubProperties, error) {
 	s := b.get()
-	return azeventhubs.EventHubProperties{CreatedOn: s.created, PartitionIDs: brokerPartitions}, s.err
+	ids := slices.Concat(brokerPartitions, s.added)
+
+	return azeventhubs.EventHubProperties{CreatedOn: s.created, PartitionIDs: ids}, s.err
 }
 
 func (b *broker) GetPartitionProperties(
@@ -103,6 +131,9 @@ func (b *broker) GetPartitionProperties(
 ) (azeventhubs.PartitionProperties, error) {
 	s := b.get()
 	return azeventhubs.PartitionProperties{
-		PartitionID: id, LastEnqueuedSequenceNumber: s.events - 1, IsEmpty: s.events == 0,
+		PartitionID:                id,
+		BeginningSequenceNumber:    s.dropped,
+		LastEnqueuedSequenceNumber: s.events - 1,
+		IsEmpty:                    s.events == s.dropped,
 	}, s.err
 }

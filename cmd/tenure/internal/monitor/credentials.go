@@ -10,7 +10,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
-	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -35,7 +34,7 @@ var errNoConnectionString = errors.New("there is no connection string")
 // Open implements [Credentials].
 //
 //nolint:ireturn // The interface requires it.
-func (s Secrets) Open(group tenure.Group, authFailures *authfail.Log) (Hub, error) {
+func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	hubs, err := s.hubs()
 	if err != nil {
 		return nil, err
@@ -44,7 +43,7 @@ func (s Secrets) Open(group tenure.Group, authFailures *authfail.Log) (Hub, erro
 	for _, hub := range hubs {
 		if hub.ConnectionString != "" {
 			// Open fails if the connection string is for another namespace or hub.
-			if client, err := hub.Open(group, "", authFailures); err == nil {
+			if client, err := hub.Open(group, "", nil); err == nil {
 				return client, nil
 			}
 		}
@@ -56,7 +55,7 @@ func (s Secrets) Open(group tenure.Group, authFailures *authfail.Log) (Hub, erro
 	}
 
 	// All names come from records and requests, so none is trusted, and the advice to name the host does not apply.
-	client, err := hubconn.Credentials{}.Open(group, "", authFailures)
+	client, err := hubconn.Credentials{}.Open(group, "", nil)
 	if errors.Is(err, hubconn.ErrUntrustedHost) {
 		return nil, fmt.Errorf("%s: %w", group.Namespace, hubconn.ErrUntrustedHost)
 	}

@@ -28,7 +28,7 @@ func TestCredentials_SelectedByHub(t *testing.T) {
 		return tenure.Group{Namespace: namespace, Stream: hub, Name: "g"}
 	}
 	open := func(namespace, hub string) (address string, err error) {
-		client, err := s.Open(of(namespace, hub), nil)
+		client, err := s.Open(of(namespace, hub))
 		if err != nil {
 			require.NotContains(t, err.Error(), "c2VjcmV0")
 			return "", err

@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -24,6 +26,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/integration/testkit"
@@ -63,6 +66,9 @@ type fleet struct {
 	lag      lagSource
 	members  map[string]*process
 	page     *Page
+
+	// These apply to the members that start from now on.
+	pollInterval, stallLimit time.Duration
 
 	mu      sync.Mutex
 	targets map[string]*prometheus.Registry // by instance
@@ -127,7 +133,12 @@ func (f *fleet) startMonitor() {
 	store := f.openStore()
 	all := NewGroups()
 	pulse := NewPulse(func(ctx context.Context) inspect.Etcd {
-		_, err := store.Session.Client.Get(ctx, "probe")
+		// The command reads etcd's alarms instead, which the simulation does not have.
+		_, err := store.Session.Client.Put(ctx, "probe", "")
+		if errors.Is(err, rpctypes.ErrNoSpace) {
+			return inspect.Etcd{Blocked: &problem.Error{What: "etcd is out of space"}}
+		}
+
 		return inspect.Etcd{Unavailable: err}
 	})
 
@@ -169,9 +180,10 @@ func (f *fleet) start(names []string, create func(*clientv3.Client, balancer.Opt
 
 		client, link := f.connect()
 		member, err := create(client, balancer.Options{
-			OwnerID: name,
-			Logger:  zap.NewNop(),
-			Driver:  &driver.Config{Clock: testkit.Clock(), Lock: lock},
+			OwnerID:    name,
+			StallLimit: f.stallLimit,
+			Logger:     zap.NewNop(),
+			Driver:     &driver.Config{Clock: testkit.Clock(), Lock: lock},
 		})
 		require.NoError(f.t, err)
 
@@ -194,7 +206,7 @@ func (f *fleet) consume(handler consumer.Handler[int64], names ...string) {
 
 func (f *fleet) consumeConcurrently(concurrency int, handler consumer.Handler[int64], names ...string) {
 	f.start(names, func(client *clientv3.Client, options balancer.Options) (program, error) {
-		stream := consumer.Poll(f.broker.source(f.lag), time.Second, f.broker.fetch)
+		stream := consumer.Poll(f.broker.source(f.lag), cmp.Or(f.pollInterval, time.Second), f.broker.fetch)
 		return consumer.New(client, stream, handler, &consumer.Options{Options: options, Concurrency: concurrency})
 	})
 }

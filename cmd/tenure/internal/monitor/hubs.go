@@ -17,11 +17,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
-	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
@@ -33,10 +33,8 @@ const (
 	hubTimeout = hubInterval
 	endsTTL    = 3 * hubInterval
 
-	// partitionConcurrency limits the concurrent queries for one hub's partitions, and hubConcurrency the number of
-	// hubs that are queried concurrently.
+	// partitionConcurrency limits the concurrent queries for one hub's partitions.
 	partitionConcurrency = 8
-	hubConcurrency       = 4
 
 	// Anyone can request any hub name, so hubs that no group under the prefix reads are evicted: hubIdleTimeout after
 	// their last request, or as soon as there are maxHubs hubs.
@@ -66,9 +64,8 @@ type Hub interface {
 
 // Credentials open event hubs.
 type Credentials interface {
-	// Open returns a client for a group's hub. It does not connect yet. If authFailures is not nil, it receives the hub's
-	// rejections of the client.
-	Open(group tenure.Group, authFailures *authfail.Log) (Hub, error)
+	// Open returns a client for a group's hub. It does not connect yet.
+	Open(group tenure.Group) (Hub, error)
 }
 
 // Ends holds the first and last events of an event hub's partitions at one point in time.
@@ -122,9 +119,9 @@ type hub struct {
 	// Guarded by Hubs.mu.
 	hadGroup    bool      // a group under the prefix has read it, so it may have a client
 	requestedAt time.Time // the last request
+	state       hubState
 
-	latest       atomic.Pointer[Ends] // can be read during a query
-	authFailures authfail.Log
+	latest atomic.Pointer[Ends] // can be read during a query
 
 	turn      chan struct{} // semaphore that guards the following fields
 	client    Hub           // nil before the first query, after an error, and if no group reads the hub
@@ -132,6 +129,15 @@ type hub struct {
 	past      []*Ends // results of the last few minutes, including the latest
 	err       error   // of the last query
 }
+
+// hubState is the result of a hub's last query.
+type hubState int
+
+const (
+	hubNotQueried hubState = iota // not yet, or the monitor has no credentials for it
+	hubUp
+	hubDown
+)
 
 // NewHubs returns a Hubs that measures the lags of these groups. The caller must call Close. ctx is used only for its
 // values.
@@ -171,7 +177,8 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 
 	if time.Since(entry.queriedAt) >= hubInterval {
 		if hasGroup {
-			h.query(h.ctx, entry, &entry.authFailures, h.log)
+			h.query(h.ctx, entry, h.log)
+			h.updateState(entry)
 		} else {
 			h.queryUnknown(connlimit.ClientOf(ctx), entry)
 		}
@@ -188,7 +195,7 @@ func (h *Hubs) queryUnknown(client netip.Prefix, entry *hub) {
 	defer evict()
 	defer h.unknown.Add(client, evict)()
 
-	h.query(ctx, entry, nil, h.unknownLog)
+	h.query(ctx, entry, h.unknownLog)
 
 	// An eviction is this client's doing. The next one gets its own query instead of that error.
 	if ctx.Err() != nil {
@@ -199,21 +206,31 @@ func (h *Hubs) queryUnknown(client netip.Prefix, entry *hub) {
 	h.disconnect(entry)
 }
 
-// Alive returns an error if the hub of a group has rejected the monitor's credentials for five minutes.
-func (h *Hubs) Alive(context.Context) error {
+// updateState publishes the result of a query. The caller holds the hub's turn.
+func (h *Hubs) updateState(entry *hub) {
 	h.mu.Lock()
-	entries := slices.Collect(maps.Values(h.hubs))
-	h.mu.Unlock()
+	defer h.mu.Unlock()
 
-	var rejections []error
-	for _, entry := range entries {
-		// After a hub's last group is deleted, no query would ever clear its failures.
-		if err := entry.authFailures.Err(); err != nil && h.groups.readsHub(entry.name) {
-			rejections = append(rejections, err)
-		}
+	switch {
+	case entry.err == nil:
+		entry.state = hubUp
+	case errors.Is(entry.err, errNoConnectionString), errors.Is(entry.err, hubconn.ErrUntrustedHost):
+		entry.state = hubNotQueried
+	default:
+		entry.state = hubDown
+	}
+}
+
+// stateOf returns the state of a group's hub.
+func (h *Hubs) stateOf(group tenure.Group) hubState {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	if entry := h.hubs[hubOf(group)]; entry != nil {
+		return entry.state
 	}
 
-	return errors.Join(rejections...)
+	return hubNotQueried
 }
 
 // hub returns the entry for a hub, creating it if needed. It evicts hubs without a group if they are idle or there are
@@ -243,20 +260,29 @@ func (h *Hubs) hub(name hubName, hasGroup bool) *hub {
 // lagsOf returns the latest lags of a group's partitions. It is nil if they are unknown or too old. It does not query
 // the hub.
 func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
+	if ends := h.latestOf(group); ends != nil {
+		return ends.Lags[group]
+	}
+
+	return nil
+}
+
+// latestOf is like lagsOf for the ends of the group's hub.
+func (h *Hubs) latestOf(group tenure.Group) *Ends {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	if entry := h.hubs[hubOf(group)]; entry != nil {
 		if ends := entry.latest.Load(); ends != nil && time.Since(ends.At) <= endsTTL {
-			return ends.Lags[group]
+			return ends
 		}
 	}
 
 	return nil
 }
 
-// query updates the ends of a hub, or its error. The caller holds its turn. authFailures may be nil.
-func (h *Hubs) query(ctx context.Context, entry *hub, authFailures *authfail.Log, log *zap.Logger) {
+// query updates the ends of a hub, or its error. The caller holds its turn.
+func (h *Hubs) query(ctx context.Context, entry *hub, log *zap.Logger) {
 	entry.queriedAt = time.Now()
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
@@ -270,7 +296,7 @@ func (h *Hubs) query(ctx context.Context, entry *hub, authFailures *authfail.Log
 	var ends *Ends
 	err := background.Contain(log, func() (err error) {
 		if entry.client == nil {
-			if entry.client, err = h.credentials.Open(group, authFailures); err != nil {
+			if entry.client, err = h.credentials.Open(group); err != nil {
 				return err
 			}
 		}
@@ -351,6 +377,16 @@ func endsOf(ctx context.Context, client Hub, log *zap.Logger) (*Ends, error) {
 	return ends, queries.Wait() //nolint:wrapcheck // The error names the partition.
 }
 
+// retention returns which events each partition has.
+func (e *Ends) retention() map[string]inspect.Retention {
+	all := make(map[string]inspect.Retention, len(e.Partitions))
+	for id, partition := range e.Partitions {
+		all[id] = inspect.RetentionOf(partition, e.Stream)
+	}
+
+	return all
+}
+
 // ratesSince returns how many events per minute have arrived since an earlier query, or nil if it is the same one.
 func (e *Ends) ratesSince(before *Ends) map[string]float64 {
 	if e == before {
@@ -382,26 +418,24 @@ func (e *Ends) arrivedSince(before *Ends) map[string]int64 {
 // Start queries the hubs of all groups periodically until Close.
 func (h *Hubs) Start() { h.running.Go(func() { h.follow(h.ctx) }) }
 
+// follow gives each hub its own schedule. If they were queried in rounds, a silent one would delay the others.
 func (h *Hubs) follow(ctx context.Context) {
-	var pause time.Duration
-	for background.Pause(ctx, pause) {
-		var queries errgroup.Group
-		queries.SetLimit(hubConcurrency)
+	var busy sync.Map // the hubs that are being queried, or were within hubInterval
 
-		// Just after the start, the groups may not be loaded yet. Until there is a hub to query, look again soon.
-		pause = time.Second
-		for _, v := range h.groups.All() {
-			if group := v.Snapshot.Group; record.IsHub(group) && ctx.Err() == nil {
-				pause = hubInterval
-				queries.Go(func() error {
-					// query has logged the error.
-					_, _ = h.Ends(ctx, group)
-					return nil
-				})
+	for pause := time.Duration(0); background.Pause(ctx, pause); pause = time.Second {
+		for name, group := range h.groups.hubs() {
+			if _, isBusy := busy.LoadOrStore(name, true); isBusy {
+				continue
 			}
-		}
 
-		_ = queries.Wait()
+			h.running.Go(func() {
+				defer busy.Delete(name)
+
+				// query has logged the error.
+				_, _ = h.Ends(ctx, group)
+				background.Pause(ctx, hubInterval)
+			})
+		}
 	}
 }
 

@@ -1,11 +1,13 @@
 package monitor
 
 import (
+	"math"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 const lagHelp = "Events after the partition's checkpoint, at most 90 s old. 0 for paused and finished partitions."
@@ -23,20 +25,20 @@ func (*Metrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements [prometheus.Collector].
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
-	gauge(to, "etcd_up", "1 if etcd has responded within the last 15 s. Otherwise the other metrics are stale.",
-		flag(m.Pulse.Err() == nil), nil)
+	gauge(to, "etcd_up", "1 if etcd has responded within the last 15 s, and accepts writes.", flag(m.Pulse.IsUp()), nil)
 	m.Quota.collect(to)
 
 	now := time.Now()
 	for _, v := range m.Groups.All() {
-		m.collectGroup(to, v)
+		collectGroup(to, v)
+		m.collectSymptoms(to, v)
 		m.collectPartitions(to, v, now)
 		collectMembers(to, v)
 		m.collectLags(to, v)
 	}
 }
 
-func (m *Metrics) collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
+func collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
 	sum := v.Summary
 	of := prometheus.Labels{"group": sum.Group}
 
@@ -46,8 +48,6 @@ func (m *Metrics) collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
 		float64(sum.Unowned), of)
 	gauge(to, "group_partitions_failing", "Partitions of the group whose handlers fail.", float64(sum.Failing), of)
 	gauge(to, "group_partitions_paused", "Partitions of the group that are paused.", float64(sum.Paused), of)
-	gauge(to, "group_partitions_stuck", "Partitions of the group that have work, but have made no progress for too long.",
-		float64(m.Groups.countStuck(v.Snapshot.Group)), of)
 
 	if sum.Job {
 		gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished), of)
@@ -63,6 +63,28 @@ func (m *Metrics) collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
 	}
 
 	gauge(to, "group_corrupt_records", "Records of the group that cannot be decoded.", float64(sum.Corrupt), of)
+}
+
+// collectSymptoms reports what the monitor has found by watching a group and its hub.
+func (m *Metrics) collectSymptoms(to chan<- prometheus.Metric, v *inspect.View) {
+	of := prometheus.Labels{"group": v.Summary.Group}
+
+	observed := m.Groups.lastObserved(v.Snapshot.Group)
+	gauge(to, "group_partitions_stuck", "Partitions of the group that have work, but have made no progress for too long.",
+		float64(observed.Stuck), of)
+
+	seconds := math.Inf(1)
+	if limit := inspect.LimitOf(v.Snapshot, m.Groups.StuckAfter); limit != groups.NeverStuck {
+		seconds = limit.Seconds()
+	}
+
+	gauge(to, "group_stuck_after_seconds", "The group's limit for a partition without progress.", seconds, of)
+
+	if state := m.Hubs.stateOf(v.Snapshot.Group); state != hubNotQueried {
+		gauge(to, "group_hub_up", "1 if the last query of the group's event hub has succeeded.", flag(state == hubUp), of)
+		gauge(to, "group_partitions_expiring", "Partitions of the group that keep losing events to the hub's retention.",
+			float64(observed.Expiring), of)
+	}
 }
 
 func (m *Metrics) collectPartitions(to chan<- prometheus.Metric, v *inspect.View, now time.Time) {

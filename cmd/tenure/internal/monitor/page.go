@@ -200,9 +200,10 @@ type content struct {
 type groupRow struct {
 	inspect.Group
 
-	Notes string `json:"notes"`
-	Stuck int    `json:"stuck"`
-	Lag   int64  `json:"lag"` // -1 if unknown
+	Notes    string `json:"notes"`
+	Stuck    int    `json:"stuck"`
+	Expiring int    `json:"expiring"`
+	Lag      int64  `json:"lag"` // -1 if unknown
 }
 
 type partitionRow struct {
@@ -256,7 +257,8 @@ func (p *Page) content(group tenure.Group, etcd inspect.Etcd, at time.Time) cont
 		}
 
 		live := p.Groups.live(of, p.Hubs.lagsOf(of), at)
-		row := groupRow{Group: live.Summary, Notes: live.Summary.Status(), Stuck: live.Summary.Stuck, Lag: live.Lag}
+		sum := live.Summary
+		row := groupRow{Group: sum, Notes: sum.Status(), Stuck: sum.Stuck, Expiring: sum.Expiring, Lag: live.Lag}
 
 		// The revision changes with each checkpoint, and would change the etag even if the page looks the same.
 		row.Revision = 0

@@ -112,6 +112,12 @@ func (p *Pulse) Err() error {
 	return nil
 }
 
+// IsUp reports whether etcd responds, and is not known to reject writes, as when it is full.
+func (p *Pulse) IsUp() bool {
+	state := p.State()
+	return p.Err() == nil && (state.Blocked == nil || state.IsSlow)
+}
+
 // State returns the state of etcd.
 func (p *Pulse) State() inspect.Etcd {
 	p.mu.Lock()

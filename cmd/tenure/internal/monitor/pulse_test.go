@@ -14,6 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 	"github.com/tenure-go/tenure/internal/connect"
@@ -70,4 +71,15 @@ func TestPulse_ReportsOutageAndRecovery(t *testing.T) {
 	require.Equal(t, 1, log.FilterMessageSnippet("works again").Len())
 	p.state.Last = time.Now().Add(-staleAfter - time.Second)
 	require.ErrorIs(t, p.Err(), errNotCurrent)
+}
+
+func TestPulse_SlowEtcdIsUp(t *testing.T) {
+	t.Parallel()
+	pulse := NewPulse(nil)
+
+	pulse.note(time.Now(), inspect.Etcd{Blocked: &problem.Error{What: "etcd is slow"}, IsSlow: true})
+	require.True(t, pulse.IsUp())
+
+	pulse.note(time.Now(), inspect.Etcd{Blocked: &problem.Error{What: "etcd is out of space"}})
+	require.False(t, pulse.IsUp())
 }

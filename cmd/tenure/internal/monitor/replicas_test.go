@@ -26,7 +26,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
-	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -40,7 +39,7 @@ type fakeHub struct {
 }
 
 //nolint:ireturn // The interface requires it.
-func (h *fakeHub) Open(tenure.Group, *authfail.Log) (Hub, error) { return h, nil }
+func (h *fakeHub) Open(tenure.Group) (Hub, error) { return h, nil }
 
 func (h *fakeHub) Close(context.Context) error { return nil }
 

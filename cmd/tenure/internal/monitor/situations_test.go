@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -340,6 +341,171 @@ func TestSituations_Operations(t *testing.T) {
 	})
 }
 
+func TestSituations_OneFailureHidesNoOther(t *testing.T) {
+	pages(t, "etcd is full", anyStream, pageWithin, func(f *fleet) {
+		f.warmUp()
+		f.etcd.SetNoSpace(true)
+	})
+
+	for _, other := range []string{"silent", "revoked"} {
+		pages(t, "an SDK client hangs, and another hub is "+other, onlyHub, pageWithin, func(f *fleet) {
+			f.addGroupsOfHub(other)
+			f.broker.publish(200)
+			f.publishEvery(busy)
+			f.runSDKClient()
+
+			pass(warmUp)
+			require.Equal(f.t, hubDown, f.page.Hubs.stateOf(tenure.Group{Namespace: hubGroup.Namespace, Stream: other}))
+			f.broker.change(func(s *brokerState) { *s = brokerState{created: time.Now()} })
+		})
+	}
+
+	staysQuiet(t, "an idle fleet is scaled to zero, and another hub is silent", onlyHub, func(f *fleet) {
+		f.consume(takes(0), "a")
+		pass(warmUp)
+		f.stop("a")
+		f.addGroupsOfHub("silent")
+	})
+
+	pages(t, "a hub grows under an SDK client", onlyHub, pageWithin, func(f *fleet) {
+		f.publishEvery(busy)
+		f.runSDKClient()
+
+		pass(warmUp)
+		f.broker.change(func(s *brokerState) { s.added = []string{"4"} })
+	})
+
+	pages(t, "the source hangs and ignores its context", withOwnLag, pageWithin, func(f *fleet) {
+		f.consume(takes(0), "a")
+
+		pass(warmUp)
+		f.broker.change(func(s *brokerState) { s.hangs = f.t.Context().Done() })
+		f.publishEvery(busy)
+	})
+}
+
+func TestSituations_Retention(t *testing.T) {
+	pages(t, "a slow fleet loses events of a hub", onlyHub, 15*time.Minute, func(f *fleet) {
+		f.publishAndRetain(150)
+		f.consume(takes(5*time.Second), "a")
+	})
+
+	// The consumer first handles the events that it has read ahead.
+	pages(t, "a slow fleet loses events of another stream", withoutHub, 30*time.Minute, func(f *fleet) {
+		f.every(time.Second, func() { f.broker.publish(20) })
+		f.publishAndRetain(2000)
+		f.consume(takes(time.Second/2), "a")
+	})
+
+	pages(t, "a slow SDK client loses events", onlyHub, 15*time.Minute, func(f *fleet) {
+		f.publishAndRetain(150)
+		f.runSDKClientAt(2)
+	})
+
+	staysQuiet(t, "a new group starts at the oldest event", anyStream, func(f *fleet) {
+		f.broker.publish(1000)
+		f.publishAndRetain(1000)
+		pass(time.Minute)
+		f.consume(takes(800*time.Millisecond), "a")
+	})
+}
+
+func TestSituations_OwnLimits(t *testing.T) {
+	staysQuiet(t, "calls of 12 minutes within the limit", anyStream, func(f *fleet) {
+		f.setLimit(30 * time.Minute)
+		f.publishEvery(busy)
+		f.consume(takes(12*time.Minute), "a")
+	})
+
+	pages(t, "a fleet with a limit dies", anyStream, 21*time.Minute, func(f *fleet) {
+		f.setLimit(20 * time.Minute)
+		f.warmUp()
+		f.kill("a", "b")
+	})
+
+	staysQuiet(t, "a one-off reader has ended", anyStream, func(f *fleet) {
+		f.setLimit(groups.NeverStuck)
+		f.publishAndRetain(150)
+		f.warmUp()
+		f.stop("a", "b")
+	})
+
+	staysQuiet(t, "Poll every 10 minutes", anyStream, func(f *fleet) {
+		f.pollInterval = 10 * time.Minute
+		f.warmUp()
+	})
+
+	staysQuiet(t, "a part of an hour within the stall limit", withoutLag, func(f *fleet) {
+		f.stallLimit = 2 * time.Hour
+		f.runJob(2, partOf(time.Hour))
+	})
+
+	staysQuiet(t, "calls of 12 minutes within the stall limit", anyStream, func(f *fleet) {
+		f.stallLimit = 15 * time.Minute
+		f.publishEvery(busy)
+		f.consume(takes(12*time.Minute), "a")
+	})
+}
+
+func TestSituations_StallLimitExcusesNoFailure(t *testing.T) {
+	pages(t, "a fleet dies", anyStream, pageWithin, func(f *fleet) {
+		f.stallLimit = 2 * time.Hour
+		f.consume(takes(time.Hour), "a")
+
+		pass(warmUp)
+		f.kill("a")
+	})
+
+	pages(t, "a member keeps crashing", anyStream, pageWithin, func(f *fleet) {
+		f.stallLimit = 2 * time.Hour
+		f.warmUp()
+
+		for range pageWithin / time.Minute {
+			f.kill("b")
+			f.consume(takes(time.Hour), "b")
+			pass(time.Minute)
+		}
+	})
+
+	pages(t, "the destination is down", anyStream, pageWithin, func(f *fleet) {
+		f.stallLimit = 2 * time.Hour
+		f.publishEvery(busy)
+		f.consume(failsFromBadEvent(), "a")
+	})
+
+	pages(t, "the destination is down without a monitor", withOwnLag, pageWithin, func(f *fleet) {
+		f.withoutMonitor()
+		f.stallLimit = 2 * time.Hour
+		f.publishEvery(busy)
+		f.consume(failsFromBadEvent(), "a")
+	})
+}
+
+// setLimit is "tenure group stuck-after".
+func (f *fleet) setLimit(limit time.Duration) {
+	require.NoError(f.t, admin.SetStuckAfter(f.t.Context(), f.operator, f.lag.group(), limit))
+}
+
+// publishAndRetain publishes an event each second, and keeps only the latest ones.
+func (f *fleet) publishAndRetain(retained int64) {
+	f.every(time.Second, func() {
+		f.broker.change(func(s *brokerState) {
+			s.events++
+			s.dropped = max(0, s.events-retained)
+		})
+	})
+}
+
+// addGroupsOfHub shows the monitor many groups of another team, which raise no alerts themselves.
+func (f *fleet) addGroupsOfHub(name string) {
+	for i := range 14 {
+		f.page.Groups.Update(&groups.Snapshot{
+			Group:    tenure.Group{Namespace: hubGroup.Namespace, Stream: name, Name: fmt.Sprint("g", i)},
+			Controls: groups.Controls{Partitions: []string{"0"}, StuckAfter: groups.NeverStuck},
+		}, time.Now())
+	}
+}
+
 // warmUp runs two healthy members of a busy stream for that time.
 func (f *fleet) warmUp() {
 	f.publishEvery(busy)
@@ -355,7 +521,10 @@ func (f *fleet) withoutMonitor() {
 
 // runSDKClient calls the store as the gateway does for an SDK's processor. It renews its claims, and checkpoints the
 // events after its position. If the hub is recreated, it waits for them without an error, as Filebeat does.
-func (f *fleet) runSDKClient() {
+func (f *fleet) runSDKClient() { f.runSDKClientAt(math.MaxInt32) }
+
+// runSDKClientAt is runSDKClient for a client that handles at most that many events between two renewals.
+func (f *fleet) runSDKClientAt(speed int64) {
 	ctx := context.WithoutCancel(f.t.Context())
 	client, _ := f.connect()
 	store, err := etcdstore.NewCheckpointStore(ctx, client, &etcdstore.CheckpointStoreOptions{Clock: testkit.Clock()})
@@ -373,7 +542,8 @@ func (f *fleet) runSDKClient() {
 			f.t.Error(err)
 		}
 
-		last := f.broker.get().last()
+		s := f.broker.get()
+		last := tenure.At(min(s.events-1, max(position.SequenceNumber(), s.dropped-1)+speed))
 		if last.SequenceNumber() <= position.SequenceNumber() {
 			return
 		}

@@ -21,10 +21,8 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
-	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
@@ -73,7 +71,7 @@ type silentHub struct {
 }
 
 //nolint:ireturn // The interface requires it.
-func (h *silentHub) Open(tenure.Group, *authfail.Log) (Hub, error) { return h, nil }
+func (h *silentHub) Open(tenure.Group) (Hub, error) { return h, nil }
 
 func (h *silentHub) GetEventHubProperties(
 	ctx context.Context, _ *azeventhubs.GetEventHubPropertiesOptions,
@@ -113,7 +111,7 @@ func withBilling() *Groups {
 type slowHub struct{ fakeHub }
 
 //nolint:ireturn // The interface requires it.
-func (h *slowHub) Open(tenure.Group, *authfail.Log) (Hub, error) { return h, nil }
+func (h *slowHub) Open(tenure.Group) (Hub, error) { return h, nil }
 
 func (h *slowHub) GetEventHubProperties(
 	ctx context.Context, options *azeventhubs.GetEventHubPropertiesOptions,
@@ -173,46 +171,14 @@ func TestHubs_EvictionFailsOnlyItsOwnRequest(t *testing.T) {
 	})
 }
 
-// rejectedCredentials are rejected by every hub.
-type rejectedCredentials struct{}
-
-//nolint:ireturn // The interface requires it.
-func (rejectedCredentials) Open(group tenure.Group, authFailures *authfail.Log) (Hub, error) {
-	if authFailures != nil {
-		authFailures.Rejected("querying "+group.Stream, hubclient.ErrUnauthorized)
-	}
-
-	return nil, hubclient.ErrUnauthorized
-}
-
-func TestHubs_OnlyHubsOfGroupsFailLiveness(t *testing.T) {
+func TestHubs_WithoutCredentialsAreNotDown(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		all := withBilling()
-		hubs := NewHubs(t.Context(), rejectedCredentials{}, all, zap.NewNop())
-		defer hubs.Close()
+	hubs := NewHubs(t.Context(), Secrets{Folder: t.TempDir()}, withBilling(), zap.NewNop())
+	defer hubs.Close()
 
-		keepRequesting := func(group tenure.Group) {
-			for range 2 {
-				<-time.After(authfail.Limit)
-				_, err := hubs.Ends(t.Context(), group)
-				require.ErrorIs(t, err, hubclient.ErrUnauthorized)
-			}
-		}
-
-		// The rejections of an invented hub do not count.
-		keepRequesting(invented(0))
-		require.NoError(t, hubs.Alive(t.Context()))
-
-		// Those of a group's hub do.
-		keepRequesting(hubGroup)
-		require.ErrorContains(t, hubs.Alive(t.Context()), "querying orders has been refused")
-
-		// They end with the group, even if the requests continue.
-		all.Update(&groups.Snapshot{Group: hubGroup}, time.Now())
-		keepRequesting(hubGroup)
-		require.NoError(t, hubs.Alive(t.Context()))
-	})
+	_, err := hubs.Ends(t.Context(), hubGroup)
+	require.ErrorIs(t, err, errNoConnectionString)
+	require.Equal(t, hubNotQueried, hubs.stateOf(hubGroup))
 }
 
 // stuckHub is a silentHub whose Close ignores its context.
@@ -224,7 +190,7 @@ type stuckHub struct {
 }
 
 //nolint:ireturn // The interface requires it.
-func (h *stuckHub) Open(tenure.Group, *authfail.Log) (Hub, error) { return h, nil }
+func (h *stuckHub) Open(tenure.Group) (Hub, error) { return h, nil }
 
 func (h *stuckHub) Close(context.Context) error {
 	h.closing.Add(1)
@@ -238,18 +204,18 @@ func TestHubs_CloseIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all, hub := NewGroups(), &stuckHub{release: make(chan struct{})}
 		defer close(hub.release)
-		for i := range 3 * hubConcurrency {
+		for i := range 12 {
 			all.Update(&groups.Snapshot{Group: invented(i), Controls: groups.Controls{Partitions: []string{"0"}}}, time.Now())
 		}
 		hubs := NewHubs(t.Context(), hub, all, zap.NewNop())
 		hubs.Start()
 		synctest.Wait()
-		require.Equal(t, int32(hubConcurrency), hub.queries.Load())
+		require.Equal(t, int32(12), hub.queries.Load())
 		began := time.Now()
 		hubs.Close()
 		require.LessOrEqual(t, time.Since(began), closeTimeout)
 		require.Zero(t, hub.queries.Load())
-		require.Equal(t, int32(hubConcurrency), hub.closing.Load())
+		require.Equal(t, int32(12), hub.closing.Load())
 	})
 }
 
@@ -261,7 +227,7 @@ type brokenHub struct {
 }
 
 //nolint:ireturn // The interface requires it.
-func (h *brokenHub) Open(tenure.Group, *authfail.Log) (Hub, error) {
+func (h *brokenHub) Open(tenure.Group) (Hub, error) {
 	if !h.opens {
 		panic("open")
 	}

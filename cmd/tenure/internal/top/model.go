@@ -41,6 +41,9 @@ type Config struct {
 	// Lags returns the lag of each partition. It is called every ten seconds, and may be nil.
 	Lags func(ctx context.Context, s *groups.Snapshot) (map[string]*int64, error)
 
+	// Retention returns which events each partition had at the last call of Lags. It may be nil.
+	Retention func(ctx context.Context, partitions []string) map[string]inspect.Retention
+
 	// Connection holds the flags that advised commands need to reach the same etcd.
 	Connection []string
 }
@@ -102,7 +105,17 @@ func (m *model) updateLags(pause time.Duration) tea.Cmd {
 		background.Pause(m.ctx, pause)
 		lags, err := m.config.Lags(m.ctx, m.config.Mirror.Snapshot())
 
+		var retention map[string]inspect.Retention
+		if m.config.Retention != nil {
+			retention = m.config.Retention(m.ctx, inspect.Sorted(lags))
+		}
+
 		return event(func() tea.Cmd {
+			// Stale checkpoints would look overtaken.
+			if m.last != nil && m.frame.etcd.Unavailable == nil {
+				m.history.AddRetention(retention, time.Now())
+			}
+
 			m.lags = lags
 			m.frame.lagErr = err
 			return m.updateLags(lagInterval)

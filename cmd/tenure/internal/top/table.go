@@ -162,7 +162,7 @@ func (t *table) pin(all []inspect.Partition) {
 	fails := make(map[string]bool)
 	for _, p := range all {
 		isFailing := p.Condition.State == inspect.Failing || p.Condition.State == inspect.Failed
-		if isFailing || p.Stuck != "" || len(p.Corrupt) > 0 {
+		if isFailing || p.Stuck != "" || p.IsExpiring || len(p.Corrupt) > 0 {
 			fails[p.ID] = true
 		}
 	}

@@ -164,7 +164,7 @@ const groups = new Table($("#groups"), [
     if (cell.textContent !== g.notes) cell.replaceChildren(...g.notes.split(/(?<=,) /).flatMap((note, i) => [i ? " " : "", make("span", { class: "word" }, note)]));
   } },
 ], "group", (g) => {
-  if (g.stuck || g.failing || g.failed || g.corrupt) return -1;
+  if (g.stuck || g.expiring || g.failing || g.failed || g.corrupt) return -1;
   if (!(g.members + g.clients)) return 2; // It is not running, perhaps on purpose.
   return g.needs_attention ? 0 : 1;
 });
@@ -337,6 +337,7 @@ const showSummary = () => {
       [g.unowned ? "Unowned" : "Waiting", count(parts.waiting), g.unowned > 0], ["Failed", count(failed), failed > 0]);
   }
   if (g.stuck > 0) values.splice(1, 0, ["Stuck", count(g.stuck), true]);
+  if (g.expiring > 0) values.splice(1, 0, ["Losing events", count(g.expiring), true]);
   $("#progress").hidden = !g.job;
   for (const bar of $("#progress").children) bar.style.flexGrow = parts[bar.className];
   $("#sums").replaceChildren(...values.map(([title, text, bad]) =>

@@ -1,0 +1,83 @@
+package inspect
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// reading is how a group reads a partition that gets 100 events a minute, and keeps them for six hours.
+type reading struct {
+	speed   int64 // events per minute
+	every   int64 // events between two checkpoints
+	isNew   bool  // it starts at the oldest event
+	restsOf int64 // if not 0, it runs for only one of that many hours
+}
+
+// isEverExpiring plays 30 hours. The hub drops events at an interval of that many minutes.
+func (r reading) isEverExpiring(interval int64) bool {
+	const hour = 60
+	endAt := func(minute int64) int64 { return 100 * (minute + 24*hour) }
+
+	position := endAt(0)
+	if r.isNew {
+		position = endAt(-6 * hour)
+	}
+
+	var h History
+	var handled int64
+	checkpoint := position
+
+	for minute := range int64(30 * hour) {
+		retained := Retention{Dropped: endAt(minute - minute%interval - 6*hour), Last: endAt(minute)}
+		s := groups.NewSnapshot(tenure.NewGroup("orders", "billing"), minute)
+
+		if r.restsOf == 0 || minute/hour%r.restsOf == 0 {
+			s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
+			from := max(position, retained.Dropped)
+			position = min(from+r.speed, retained.Last)
+			handled += position - from
+		}
+
+		if handled >= r.every {
+			checkpoint = position
+			handled = 0
+		}
+
+		now := time.Unix(60*minute, 0)
+		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(checkpoint)}
+		h.Add(s, now)
+		h.AddRetention(map[string]Retention{"0": retained}, now)
+
+		if h.Observe(nil, now).Summary.Expiring > 0 {
+			return true
+		}
+	}
+
+	return false
+}
+
+func TestExpiring_OnlyIfGroupKeepsLosingEvents(t *testing.T) {
+	t.Parallel()
+
+	for name, test := range map[string]struct {
+		reading reading
+		want    bool
+	}{
+		"handles a quarter":                   {reading{speed: 25}, true},
+		"and checkpoints by count":            {reading{speed: 25, every: 1000}, true},
+		"is new, and a little too slow":       {reading{speed: 90, isNew: true}, true},
+		"runs less often than the retention":  {reading{speed: 2000, restsOf: 24}, true},
+		"runs more often":                     {reading{speed: 2000, restsOf: 4}, false},
+		"is new, and a little faster":         {reading{speed: 120, isNew: true}, false},
+		"is new, and checkpoints by count":    {reading{speed: 200, every: 1000, isNew: true}, false},
+		"keeps up, but checkpoints after 9 h": {reading{speed: 200, every: 54_000}, false},
+	} {
+		assert.Equal(t, test.want, test.reading.isEverExpiring(1), "%s, with steady deletions", name)
+		assert.Equal(t, test.want, test.reading.isEverExpiring(60), "%s, with hourly deletions", name)
+	}
+}
