@@ -204,13 +204,16 @@ serviceMonitor:
   interval: 15s
   labels: {}
 # How long a partition with work may make no progress before a critical alert fires. A Loop's ackWait comes on top. It
-# applies to this release's monitor and alerts.
+# applies to this release's monitor and alerts, for groups without their own limit (tenure group stuck-after).
 stuckAfterSeconds: 300
 # Creates the alerts in files/alerts.yaml, each with a link to a runbook. They cover every fleet that a Prometheus
 # scrapes, so enable them in only one release.
 prometheusRule:
   enabled: false
   labels: {}
+  # The labels that tell environments apart, if one Prometheus watches several whose groups have the same names. Otherwise
+  # a healthy one could silence the alerts of another. A monitor and its fleets must have the same values.
+  environmentLabels: [cluster, env]
 # Creates a dashboard that Grafana's sidecar finds by its label.
 dashboard:
   enabled: false

@@ -21,6 +21,8 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
+const alertsTest = "../../deploy/chart/files/alerts_test.yaml"
+
 // ruleTest is a test in promtool's format. Building promtool takes minutes, so its packages run it.
 type ruleTest struct {
 	InputSeries []struct{ Series, Values string } `json:"input_series"`
@@ -34,8 +36,8 @@ type ruleTest struct {
 	} `json:"promql_expr_test"`
 }
 
-// runRuleTest runs a file that has one test of one expression. It returns the result, and the names of all rules.
-func runRuleTest(t *testing.T, path string) (found map[string]float64, alerts []string) {
+// readRuleTest reads a file that has one test of one expression.
+func readRuleTest(t *testing.T, path string) ruleTest {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -45,12 +47,27 @@ func runRuleTest(t *testing.T, path string) (found map[string]float64, alerts []
 	require.Len(t, file.Tests, 1)
 	require.Len(t, file.Tests[0].Expressions, 1)
 
-	var series strings.Builder
-	for _, s := range file.Tests[0].InputSeries {
-		fmt.Fprintf(&series, "  %s %s\n", s.Series, s.Values)
+	return file.Tests[0]
+}
+
+// series returns the test's series for evaluate, after passing each through change.
+func (r ruleTest) series(change func(series, values string) string) string {
+	var all strings.Builder
+	for _, s := range r.InputSeries {
+		fmt.Fprintf(&all, "  %s\n", change(s.Series, s.Values))
 	}
 
-	expression := file.Tests[0].Expressions[0]
+	return all.String()
+}
+
+func unchanged(series, values string) string { return series + " " + values }
+
+// runRuleTest runs the test in a file. It returns the result, and the names of all rules.
+func runRuleTest(t *testing.T, path string) (found map[string]float64, alerts []string) {
+	t.Helper()
+	test := readRuleTest(t, path)
+
+	expression := test.Expressions[0]
 	want := make(map[string]float64)
 	for _, sample := range expression.ExpSamples {
 		parsed, err := parser.NewParser(parser.Options{}).ParseMetric(sample.Labels)
@@ -61,7 +78,7 @@ func runRuleTest(t *testing.T, path string) (found map[string]float64, alerts []
 	at, err := time.ParseDuration(expression.EvalTime)
 	require.NoError(t, err)
 
-	found, alerts = evaluate(t, series.String(), expression.Expr, at)
+	found, alerts = evaluate(t, test.series(unchanged), expression.Expr, at)
 	require.Equal(t, want, found, expression.Expr)
 
 	return found, alerts
@@ -69,10 +86,54 @@ func runRuleTest(t *testing.T, path string) (found map[string]float64, alerts []
 
 // Each alert fires for its series in alerts_test.yaml, and for no others.
 func TestAlerts_FireOnlyForExpectedSeries(t *testing.T) {
-	firing, alerts := runRuleTest(t, "../../deploy/chart/files/alerts_test.yaml")
+	firing, alerts := runRuleTest(t, alertsTest)
 	for _, alert := range alerts {
 		require.Contains(t, fmt.Sprint(firing), strconv.Quote(alert), "the rule has no series that fire it")
 	}
+}
+
+// One Prometheus watches two environments whose series differ only in one label.
+func TestAlerts_IgnoreOtherEnvironments(t *testing.T) {
+	const firing = `count by (alertname, group) (ALERTS{alertstate="firing",%s})`
+	test := readRuleTest(t, alertsTest)
+	want, _ := evaluate(t, test.series(unchanged), fmt.Sprintf(firing, ""), 45*time.Minute)
+
+	for _, label := range []string{"cluster", "env"} {
+		in := func(environment, series string) string {
+			return strings.Replace(series, "{", fmt.Sprintf("{%s=%q,", label, environment), 1)
+		}
+
+		// Staging has leases and a monitor, which reports stuck partitions and no limit for all groups.
+		all := test.series(func(series, values string) string { return in("production", series) + " " + values })
+		all += test.series(func(series, _ string) string { return in("staging", series) + strings.Repeat(" +Inf", 60) })
+		for _, name := range []string{"tenure_monitor_group_stuck_after_seconds", "tenure_monitor_group_partitions_stuck"} {
+			all += "  " + in("staging", name+`{group="unwatched"}`) + strings.Repeat(" +Inf", 60) + "\n"
+		}
+
+		found, _ := evaluate(t, all, fmt.Sprintf(firing, label+`="production"`), 45*time.Minute)
+		require.Equal(t, want, found, label)
+	}
+}
+
+func TestAlerts_OneFailedScrapeResolvesNoPage(t *testing.T) {
+	const failedAt, pages = 45, `ALERTS{alertstate="firing",severity="critical"}`
+	test := readRuleTest(t, alertsTest)
+
+	withGap := test.series(func(series, values string) string {
+		_, samples, err := parser.NewParser(parser.Options{}).ParseSeriesDesc(series + " " + values)
+		require.NoError(t, err)
+
+		words := []string{series}
+		for _, sample := range samples[:min(len(samples), failedAt)] {
+			words = append(words, sample.String())
+		}
+
+		return strings.Join(append(words, "stale"), " ")
+	})
+
+	want, _ := evaluate(t, test.series(unchanged), pages, failedAt*time.Minute)
+	found, _ := evaluate(t, withGap, pages, failedAt*time.Minute)
+	require.Equal(t, want, found)
 }
 
 // The table in docs/operations.md holds for the metrics of real members and a real monitor. Only the command's own
@@ -97,10 +158,10 @@ func TestAlerts_PageOnlyForStoppedFleets(t *testing.T) {
 	}
 }
 
-func TestAlerts_AtMostSixAreCritical(t *testing.T) {
+func TestAlerts_AtMostSevenAreCritical(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/chart/files/alerts.yaml")
 	require.NoError(t, err)
-	require.LessOrEqual(t, strings.Count(string(text), "severity: critical"), 6)
+	require.LessOrEqual(t, strings.Count(string(text), "severity: critical"), 7)
 }
 
 // Prometheus cannot quote a label for a shell, so no text has both a command and a label.

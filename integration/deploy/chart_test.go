@@ -331,5 +331,14 @@ func TestChart_HasNoNetworkPolicyByDefault(t *testing.T) {
 func TestChart_SetsLimitOfMonitorAndAlerts(t *testing.T) {
 	out := helm(t, "template", "../../deploy/chart", "--set=stuckAfterSeconds=900,prometheusRule.enabled=true")
 	require.Contains(t, out, "--stuck-after=900s")
-	require.Contains(t, out, "(tenure_standstill_seconds[2m])) >= 900")
+	require.Contains(t, out, "or 900 * group by")
+}
+
+func TestChart_SetsLabelsOfEnvironments(t *testing.T) {
+	for labels, want := range map[string]string{`["region"]`: "on (region, group)", `[]`: "on (group)"} {
+		out := helm(t, "template", "../../deploy/chart", "--set=prometheusRule.enabled=true",
+			"--set-json=prometheusRule.environmentLabels="+labels)
+		require.Contains(t, out, want)
+		require.NotContains(t, out, "cluster, env")
+	}
 }

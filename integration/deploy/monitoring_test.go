@@ -59,7 +59,7 @@ func serve(t *testing.T) metricLabels {
 		_, err := client.Put(t.Context(), "/tenure/v1/localhost/orders/billing/"+key, value, clientv3.WithLease(lease.ID))
 		require.NoError(t, err)
 	}
-	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_partition_lag_events", program, "monitor",
+	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_group_hub_up", program, "monitor",
 		"--endpoints", endpoints, "--connection-string-dir", secrets)))
 	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_etcd_compacts", program, "monitor", "--endpoints", endpoints)))
 
@@ -147,7 +147,9 @@ func (s metricLabels) requireExisting(t *testing.T, where, expression string) {
 	parser.Inspect(parsed, func(node parser.Node, _ []parser.Node) error {
 		switch n := node.(type) {
 		case *parser.VectorSelector:
-			require.Contains(t, s, n.Name, where)
+			if n.Name != "process_start_time_seconds" { // TestDashboard_HasDataForGateways checks this one.
+				require.Contains(t, s, n.Name, where)
+			}
 			for _, matcher := range n.LabelMatchers {
 				if matcher.Name != model.MetricNameLabel {
 					require.Contains(t, s[n.Name], matcher.Name, where)
@@ -156,7 +158,8 @@ func (s metricLabels) requireExisting(t *testing.T, where, expression string) {
 		case *parser.AggregateExpr:
 			metric := metricOf(n.Expr)
 			for _, by := range n.Grouping {
-				if !slices.Contains([]string{"instance", "namespace", "pod"}, by) { // Prometheus adds these labels.
+				// Prometheus adds these labels.
+				if !slices.Contains([]string{"cluster", "env", "instance", "job", "namespace", "pod"}, by) {
 					require.Contains(t, s[metric], by, "%s: by %s", where, by)
 				}
 			}

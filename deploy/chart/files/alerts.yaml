@@ -1,13 +1,18 @@
 # Alert rules for Prometheus. docs/reference.md describes the metrics, and each runbook_url what to do.
 #
 # Fleets in different namespaces may use the same group name, so rules that aggregate across members keep the namespace.
+#
+# One Prometheus may also watch several environments with the same names. So each rule keeps the two labels with which all
+# its lists begin. The chart replaces them with its value prometheusRule.environmentLabels.
+#
+# A failed scrape makes its series stale. Critical rules look back 2 minutes, or each one would resolve a page.
 groups:
   # These alerts are critical: events are not being handled, or soon will not be, or nothing is watching.
   - name: tenure-symptoms
     rules:
       - alert: TenurePartitionsStuck
-        # The monitor keeps the clock, see its flag --stuck-after.
-        expr: max without (instance, pod) (tenure_monitor_group_partitions_stuck) > 0
+        # The monitor keeps the clock, see its flag --stuck-after, and tenure group stuck-after.
+        expr: max without (instance, pod) (last_over_time(tenure_monitor_group_partitions_stuck[2m])) > 0
         labels:
           severity: critical
         annotations:
@@ -15,13 +20,17 @@ groups:
           summary: "{{ $value }} partitions of {{ $labels.group }} are stuck"
           description: >-
             Their events are not being handled. The monitor's page names them, and tenure doctor the likely cause. If you
-            have stopped the fleet on purpose, pause its partitions, or delete its group.
+            have stopped the fleet on purpose, pause its partitions, or delete its group. If it is slow by design, see
+            tenure group stuck-after.
       - alert: TenureCheckpointStandsStill
         # This is for a fleet without a monitor. A member measures every 30 s, and shows 0 after a handler's restart.
-        # The chart replaces the limit with its value stuckAfterSeconds.
+        # A monitor states each group's limit. The chart replaces the default with its value stuckAfterSeconds.
         expr: >-
-          max by (namespace, group) (max_over_time(tenure_standstill_seconds[2m])) >= 300
-          unless on (group) max_over_time(tenure_monitor_group_partitions_stuck[3m]) > 0
+          max by (cluster, env, namespace, group) (max_over_time(tenure_standstill_seconds[2m]))
+          >= on (cluster, env, group) group_left () (
+          max by (cluster, env, group) (last_over_time(tenure_monitor_group_stuck_after_seconds[15m]))
+          or 300 * group by (cluster, env, group) (max_over_time(tenure_standstill_seconds[2m])))
+          unless on (cluster, env, group) max_over_time(tenure_monitor_group_partitions_stuck[3m]) > 0
         for: 2m
         labels:
           severity: critical
@@ -29,10 +38,26 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
           summary: "A partition of {{ $labels.group }} has events, but makes no progress"
           description: Its handler hangs, or keeps failing. Run tenure partition list.
+      - alert: TenureEventsExpire
+        # The first term outlasts a restart of the monitor. The others are for streams that it cannot query, and need losses
+        # in three successive periods.
+        expr: >-
+          (max by (cluster, env, group) (max_over_time(tenure_monitor_group_partitions_expiring[15m])) > 0
+          or sum by (cluster, env, group) (increase(tenure_events_missed_total{reason="expired"}[10m])) > 0
+          and sum by (cluster, env, group) (increase(tenure_events_missed_total{reason="expired"}[10m] offset 10m)) > 0
+          and sum by (cluster, env, group) (increase(tenure_events_missed_total{reason="expired"}[10m] offset 20m)) > 0)
+          unless on (cluster, env, group) last_over_time(tenure_monitor_group_stuck_after_seconds[15m]) == +Inf
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#events-expire
+          summary: "{{ $labels.group }} keeps losing events"
+          description: Its stream deletes them before they are handled. Raise the retention, and then add consumers.
       - alert: TenureFleetCutOff
         # A member that has left, as at the end of a job, has no tenure_member_ready.
         expr: >-
-          max by (namespace, group) (tenure_lease_trust_remaining_seconds and tenure_member_ready) == 0
+          max by (cluster, env, namespace, group)
+          (last_over_time(tenure_lease_trust_remaining_seconds[2m]) and last_over_time(tenure_member_ready[2m])) == 0
         for: 5m
         labels:
           severity: critical
@@ -41,31 +66,34 @@ groups:
           summary: "No member of {{ $labels.group }} has a lease"
           description: They handle no events until they reach etcd again. Run tenure doctor.
       - alert: TenureMonitorBlind
-        expr: tenure_monitor_etcd_up == 0
+        # If etcd is full, members can publish neither failures nor lags, so no other alert may fire.
+        expr: last_over_time(tenure_monitor_etcd_up[2m]) == 0
         for: 2m
         labels:
           severity: critical
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
-          summary: "{{ $labels.instance }} cannot reach etcd"
-          description: The monitor's other alerts are unreliable, and KEDA does not scale any fleet. Run tenure doctor.
+          summary: "{{ $labels.instance }} cannot reach etcd, or etcd rejects writes"
+          description: Fleets may have stopped, and the monitor's other alerts are unreliable. Run tenure doctor.
       - alert: TenureMonitorGone
-        # If the monitor was removed on purpose, this ends after six hours.
+        # If the monitor was removed on purpose, this ends after six hours. One that keeps restarting is no better than
+        # none, because its clocks start over each time.
         expr: >-
-          max without (instance, pod) (max_over_time(tenure_monitor_etcd_up[6h]))
-          unless max without (instance, pod) (tenure_monitor_etcd_up)
+          group by (cluster, env, namespace, job) (
+          max_over_time(tenure_monitor_etcd_up[6h]) unless on (cluster, env, namespace, job) tenure_monitor_etcd_up
+          or changes(process_start_time_seconds[20m]) > 2 and max_over_time(tenure_monitor_etcd_up[20m]))
         for: 5m
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#alerts
-          summary: The monitor has stopped reporting
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#the-monitor-is-in-trouble
+          summary: The monitor has stopped reporting, or keeps restarting
           description: A fleet that dies now raises no alert. Check the monitor's pod, which may be waiting for etcd.
       - alert: TenureEtcdFillsUp
         # With a retention of an hour, etcd keeps up to two hours of history.
         expr: >-
-          max without (instance, pod) (tenure_monitor_etcd_quota_remaining_seconds) < 2 * 3600
-          and max without (instance, pod) (tenure_monitor_etcd_compacts) == 0
+          max without (instance, pod) (last_over_time(tenure_monitor_etcd_quota_remaining_seconds[2m])) < 2 * 3600
+          and max without (instance, pod) (last_over_time(tenure_monitor_etcd_compacts[2m])) == 0
         for: 10m
         labels:
           severity: critical
@@ -101,7 +129,7 @@ groups:
             If at least half of the members are healthy, it gets no further partitions, and may have lost its own.
             tenure member list shows the error.
       - alert: TenureLeaseLost
-        expr: sum by (group, instance, reason) (increase(tenure_lease_losses_total[10m])) > 0
+        expr: sum by (cluster, env, group, instance, reason) (increase(tenure_lease_losses_total[10m])) > 0
         labels:
           severity: warning
         annotations:
@@ -118,9 +146,12 @@ groups:
           summary: "{{ $labels.instance }} often fails to renew its lease"
           description: If no renewal succeeds before the lease expires, its handlers stop. Run tenure doctor to check etcd.
       - alert: TenureLagGrows
+        # Only the monitor knows the lag of SDK clients.
         expr: >-
-          sum by (namespace, group, partition) (deriv(tenure_partition_lag_events[15m])) > 0
-          and sum by (namespace, group, partition) (tenure_partition_lag_events) > 10000
+          sum by (cluster, env, namespace, group, partition) (deriv(tenure_partition_lag_events[15m])) > 0
+          and sum by (cluster, env, namespace, group, partition) (tenure_partition_lag_events) > 10000
+          or on (cluster, env, group, partition) max by (cluster, env, namespace, group, partition)
+          (deriv(tenure_monitor_partition_lag_events[15m]) > 0 and tenure_monitor_partition_lag_events > 10000)
         for: 30m
         labels:
           severity: warning
@@ -131,7 +162,7 @@ groups:
       - alert: TenureEventsMissed
         # A new process finds expired events before its first scrape, so its counter never increases.
         expr: >-
-          sum by (namespace, group, reason) (
+          sum by (cluster, env, namespace, group, reason) (
           tenure_events_missed_total unless tenure_events_missed_total offset 30m
           or increase(tenure_events_missed_total[30m])) > 0
         labels:
@@ -143,7 +174,7 @@ groups:
             expired: the stream dropped them first, and the members' logs have their numbers. skipped: they kept failing,
             and tenure event list shows them.
       - alert: TenureHandlersFail
-        expr: sum by (group, instance, reason) (increase(tenure_handler_failures_total[10m])) > 3
+        expr: sum by (cluster, env, group, instance, reason) (increase(tenure_handler_failures_total[10m])) > 3
         labels:
           severity: warning
         annotations:
@@ -163,7 +194,7 @@ groups:
             liveness probe does.
       - alert: TenureCheckpointsRejected
         expr: >-
-          sum by (group, instance, outcome)
+          sum by (cluster, env, group, instance, outcome)
           (increase(tenure_checkpoints_total{outcome=~"ownership_lost|conflict"}[10m])) > 0
         labels:
           severity: warning
@@ -175,7 +206,7 @@ groups:
             lost the partition.
       - alert: TenureCheckpointsSlow
         expr: >-
-          histogram_quantile(0.99, sum by (namespace, group, le) (rate(tenure_checkpoint_duration_seconds_bucket[5m]))) > 1
+          histogram_quantile(0.99, sum by (cluster, env, namespace, group, le) (rate(tenure_checkpoint_duration_seconds_bucket[5m]))) > 1
         for: 10m
         labels:
           severity: warning
@@ -186,8 +217,8 @@ groups:
       - alert: TenureMembersComeAndGo
         # A rollout makes each member join once.
         expr: >-
-          sum by (namespace, group) (increase(tenure_plans_total{reason="member_joined"}[15m]))
-          > 3 * max_over_time(count by (namespace, group) (tenure_member_ready)[15m:1m])
+          sum by (cluster, env, namespace, group) (increase(tenure_plans_total{reason="member_joined"}[15m]))
+          > 3 * max_over_time(count by (cluster, env, namespace, group) (tenure_member_ready)[15m:1m])
         labels:
           severity: warning
         annotations:
@@ -211,6 +242,16 @@ groups:
           description: >-
             Start etcd with --auto-compaction-retention. If it is new and has this flag, the alert resolves after its first
             compaction. Run tenure doctor.
+      - alert: TenureHubQueriesFail
+        expr: max without (instance, pod) (tenure_monitor_group_hub_up) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#the-monitor-is-in-trouble
+          summary: "The monitor cannot query the event hub of {{ $labels.group }}"
+          description: >-
+            It would miss a hung SDK client, and events that expire. Its log has the error, such as a key that was revoked.
       - alert: TenureGroupWithoutPlanner
         expr: max without (instance, pod) (tenure_monitor_group_planner) == 0
         for: 2m

@@ -55,8 +55,8 @@ tests:
       - { series: 'tenure_member_ready{group="sick",namespace="other",instance="f"}', values: "1x60" }
       - { series: 'tenure_plans_total{group="well",instance="a",reason="member_joined"}', values: "0x40 6x20" } # a rollout
       - { series: 'tenure_member_ready{group="well",instance="b"}', values: "1x60" }
-      - { series: 'tenure_monitor_etcd_up{group="sick"}', values: "0x60" }
-      - { series: 'tenure_monitor_etcd_up{group="well"}', values: "1x44 0 1x15" }
+      - { series: 'tenure_monitor_etcd_up{job="sick",group="sick"}', values: "0x60" }
+      - { series: 'tenure_monitor_etcd_up{job="well",group="well"}', values: "1x44 0 1x15" }
       - { series: 'tenure_monitor_etcd_compacts{group="sick",instance="m-0",pod="m-0"}', values: "0x60" }
       - { series: 'tenure_monitor_etcd_quota_remaining_seconds{group="sick",instance="m-0",pod="m-0"}', values: "7000-60x60" }
       - { series: 'tenure_monitor_etcd_compacts{group="well",instance="m-0",pod="m-0"}', values: "1x60" }
@@ -91,8 +91,21 @@ tests:
       - { series: 'tenure_lease_trust_remaining_seconds{group="well",instance="a"}', values: "0x60" }
       - { series: 'tenure_lease_trust_remaining_seconds{group="well",instance="b"}', values: "8x60" }
       - { series: 'tenure_lease_trust_remaining_seconds{group="done",instance="a"}', values: "0x60" }
-      - { series: 'tenure_monitor_etcd_up{group="unwatched",pod="m-0"}', values: "1x20" }
-      - { series: 'tenure_monitor_etcd_up{group="well",pod="m-0"}', values: "1x20" } # it was replaced
+      - { series: 'tenure_monitor_etcd_up{job="unwatched",group="unwatched",pod="m-0"}', values: "1x20" }
+      - { series: 'tenure_monitor_etcd_up{job="well",group="well",pod="m-0",node="old"}', values: "1x20" } # it was replaced
+      - { series: 'tenure_monitor_etcd_up{job="restarting"}', values: "1x60" }
+      - { series: 'process_start_time_seconds{job="restarting"}', values: "0x23 1x3 2x3 3x3 4x3 5x3 6x16" }
+      - { series: 'process_start_time_seconds{job="well",group="well"}', values: "0x30 1x3 2x25" }
+      - { series: 'process_start_time_seconds{job="another program"}', values: "0+1x60" }
+      - { series: 'tenure_monitor_group_hub_up{group="sick"}', values: "0x60" }
+      - { series: 'tenure_monitor_group_hub_up{group="well"}', values: "1x43 0 0 1x14" }
+      - { series: 'tenure_monitor_partition_lag_events{group="sick",partition="0"}', values: "0+2000x60" } # its owner reports it too
+      - { series: 'tenure_monitor_partition_lag_events{group="sick",partition="1"}', values: "0+2000x60" } # an SDK client has it
+      - { series: 'tenure_monitor_group_partitions_expiring{group="sick"}', values: "0x30 1x30" }
+      - { series: 'tenure_monitor_group_partitions_expiring{group="well"}', values: "0x60" }
+      - { series: 'tenure_monitor_group_stuck_after_seconds{group="sick"}', values: "300x60" }
+      - { series: 'tenure_monitor_group_stuck_after_seconds{group="asleep"}', values: "93600x60" }
+      - { series: 'tenure_standstill_seconds{group="asleep",instance="a"}', values: "0+60x60" }
     promql_expr_test:
       - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
         eval_time: 45m
@@ -104,7 +117,7 @@ tests:
           - { labels: '{alertname="TenureLeaseLost",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureRenewalsFail",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureCheckpointStandsStill",group="unwatched"}', value: 1 }
-          - { labels: '{alertname="TenureLagGrows",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureLagGrows",group="sick"}', value: 2 }
           - { labels: '{alertname="TenureEventsMissed",group="sick"}', value: 2 } # one for each reason
           - { labels: '{alertname="TenureHandlersFail",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureHandlersOverdue",group="sick"}', value: 1 }
@@ -117,4 +130,6 @@ tests:
           - { labels: '{alertname="TenurePartitionTooBusy",group="sick"}', value: 1 }
           - { labels: '{alertname="TenurePartitionsStuck",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureFleetCutOff",group="sick"}', value: 1 }
-          - { labels: '{alertname="TenureMonitorGone",group="unwatched"}', value: 1 }
+          - { labels: '{alertname="TenureMonitorGone"}', value: 2 } # "unwatched" and "restarting"
+          - { labels: '{alertname="TenureHubQueriesFail",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureEventsExpire",group="sick"}', value: 1 }

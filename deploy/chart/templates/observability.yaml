@@ -32,7 +32,9 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | replace ">= 300\n" (printf ">= %d\n" (int .Values.stuckAfterSeconds)) | nindent 2 }}
+  {{- $limit := printf "or %d *" (int .Values.stuckAfterSeconds) }}
+  {{- $environment := printf "(%s" (append .Values.prometheusRule.environmentLabels "" | join ", ") }}
+  {{- .Files.Get "files/alerts.yaml" | replace "or 300 *" $limit | replace "(cluster, env, " $environment | nindent 2 }}
 {{- end }}
 {{- if .Values.dashboard.enabled }}
 ---
