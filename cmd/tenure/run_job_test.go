@@ -231,6 +231,15 @@ func TestRunJob_WithoutProgressAcceptsMorePartitions(t *testing.T) {
 	require.NoError(t, f.runJob("true", "--partitions", "2", "--retry-failed").ended())
 }
 
+// A job keeps all its parts. If the first process ran them with a lower number, the next would be refused with that one.
+func TestRunJob_WithoutProgressRefusesFewerPartitions(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+	f.runJob("false").requireExit(int(problem.Job))
+
+	f.runJob("true", "--partitions", "1", "--retry-failed").requireExit(exitUsage, "Continue with --partitions 2")
+}
+
 // requireExit waits until the command has failed.
 func (r *runner) requireExit(status int, words ...string) {
 	r.t.Helper()
