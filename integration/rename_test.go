@@ -105,6 +105,25 @@ func TestRename_KeepsJobExactlyOnce(t *testing.T) {
 	r.runJob("local/invoices/2026-05")
 }
 
+func TestRename_RetriesNoFailedPart(t *testing.T) {
+	t.Parallel()
+	r := newRenaming(t)
+	r.open(firstName) // This creates the tables.
+
+	// A part has its effect, and then fails for good.
+	const failingJob = `tenure run --group %s --partitions 1 --on-exit finish --max-attempts 1 %s -- \
+		sh -c 'psql "$0" --command "insert into effects values (0)"; false' "$DATABASE_URL"; test $? = 5`
+	r.shell(fmt.Sprintf(failingJob, "invoices/may", ""))
+
+	// Under the new name, it still runs again only on request.
+	r.rename("local/invoices/may", "local/invoices/2026-05")
+	r.shell(fmt.Sprintf(failingJob, "invoices/2026-05", ""))
+	require.EqualValues(t, 1, r.query("count(*)"))
+
+	r.shell(fmt.Sprintf(failingJob, "invoices/2026-05", "--retry-failed"))
+	require.EqualValues(t, 2, r.query("count(*)"))
+}
+
 // renaming is an etcd and a database, with the operator's shell.
 type renaming struct {
 	t        *testing.T
