@@ -124,6 +124,18 @@ func TestRename_RetriesNoFailedPart(t *testing.T) {
 	require.EqualValues(t, 2, r.query("count(*)"))
 }
 
+func TestRename_AcceptsShortNewName(t *testing.T) {
+	t.Parallel()
+	r := newRenaming(t)
+	r.consumeUpTo("orders/billing", 10)
+
+	// No list has the new name yet, so the operator copies it from the program.
+	r.rename("local/orders/billing", "orders/invoicing")
+
+	r.shell(`tenure checkpoint reset "$NEW" --all --to earliest`)
+	r.consumeUpTo("orders/invoicing", 20)
+}
+
 // renaming is an etcd and a database, with the operator's shell.
 type renaming struct {
 	t        *testing.T
