@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// checkCount returns an error if a job has progress under another number of --partitions.
+// checkCount returns an error if a job has progress under another number of --partitions, or has a higher one.
 //
 // Workers often divide their rows by id % N. If part 1 of 4 is done and the job continues with 6, row 7 now belongs to
 // that part, and is never done.
@@ -37,13 +37,15 @@ func (f *runFlags) checkCount(ctx context.Context, store *etcdstore.Store) error
 		return fmt.Errorf("read the job's progress: %w", err)
 	}
 
+	// A lower number removes no parts. If we accepted it, we would refuse the same command once the first part has begun.
 	hasProgress := len(group.Checkpoints) > 0 || len(group.Ownerships) > 0
-	if !group.IsJob() || !hasProgress {
+	mayChange := !hasProgress && f.partitions > count
+	if !group.IsJob() || mayChange {
 		return nil
 	}
 
 	return problem.Misuse(
-		fmt.Sprintf("--partitions is %d, but the job %v has progress with %d", f.partitions, f.group, count),
+		fmt.Sprintf("--partitions is %d, but the job %v was started with %d", f.partitions, f.group, count),
 		fmt.Sprintf("Workers that divide their work by that number would omit some of it. Continue with --partitions %d, "+
 			"or start over in another --group. If each part keeps its meaning, list them with --partition-ids.", count))
 }
