@@ -584,7 +584,14 @@ func (f *importFlags) importedAs(group *groups.Snapshot, t target, isBlob bool) 
 
 		c.State.Forget = ""
 		c.State.Retries = ""
-		t.PartitionRecords = group.RecordsAfter(c)
+		next := group.RecordsAfter(c)
+
+		// Renaming a job is no request to retry its failed parts.
+		if t.Finished != nil && t.Finished.Failed {
+			next.Finished = t.Finished
+		}
+
+		t.PartitionRecords = next
 	}
 
 	// The partition's history shows who set the checkpoint.
