@@ -57,7 +57,7 @@ func TestRename_KeepsEffectsExactlyOnce(t *testing.T) {
 
 	// A backup from before the rename needs its SQL again.
 	restoreEarlier()
-	r.shell(r.commands[1])
+	r.shell(r.commands[2])
 	r.consumeUpTo(otherName, 60)
 
 	// A forgotten process with the old name has its assignment, but applies nothing.
