@@ -136,6 +136,22 @@ func TestRename_AcceptsShortNewName(t *testing.T) {
 	r.consumeUpTo("orders/invoicing", 20)
 }
 
+func TestRename_ResetRepairsRestoreBeforeFirstStart(t *testing.T) {
+	t.Parallel()
+	r := newRenaming(t)
+	r.consumeUpTo(firstName, 10)
+	restore := r.backUp()
+	r.consumeUpTo(firstName, 20)
+
+	// The copied checkpoint has no summary yet, so nothing shows that the restore loses ten events.
+	r.rename(firstName, otherName)
+	restore()
+
+	r.shell(r.commands[2])
+	r.shell(`tenure checkpoint reset "$NEW" --all --to earliest`)
+	r.consumeUpTo(otherName, 30)
+}
+
 // renaming is an etcd and a database, with the operator's shell.
 type renaming struct {
 	t        *testing.T
