@@ -67,7 +67,7 @@ func TestCheckpointImport_KeepsLedgerSummary(t *testing.T) {
 	require.Contains(t, to.command("checkpoint", "import", "shop/orders", file).stderr, "1 unchanged")
 	require.Contains(t, to.command("checkpoint", "export", "shop/orders").stdout, mark)
 
-	to.command("checkpoint", "import", "shop/other", file, "--any-group").require(t, exitOK)
+	to.command("checkpoint", "import", "shop/other", file, "--any-group", "--ignore-ledger").require(t, exitOK)
 	other := to.command("checkpoint", "export", "shop/other").stdout
 	require.Contains(t, other, `"sequence_number":41`)
 	require.NotContains(t, other, "ledger")

@@ -215,7 +215,7 @@ func TestUndo_RestoresRandomGroups(t *testing.T) {
 		"checkpoint delete GROUP --all",
 		"checkpoint truncate GROUP 0 --after 19 --no-offset",
 		"checkpoint import GROUP OWN",
-		"checkpoint import GROUP FOREIGN --any-group",
+		"checkpoint import GROUP FOREIGN --any-group --ignore-ledger",
 		"event skip GROUP 0 42 --no-offset",
 		"partition retry GROUP 0",
 		"group delete GROUP",

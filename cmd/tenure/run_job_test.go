@@ -243,8 +243,7 @@ func TestRunJob_WithoutProgressRefusesFewerPartitions(t *testing.T) {
 // requireExit waits until the command has failed.
 func (r *runner) requireExit(status int, words ...string) {
 	r.t.Helper()
-	require.Error(r.t, r.ended())
-	require.Equal(r.t, status, r.ProcessState.ExitCode())
+	r.requireStatus(status)
 
 	for _, word := range words {
 		require.Contains(r.t, r.stderr.String(), word)

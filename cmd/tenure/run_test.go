@@ -198,7 +198,7 @@ func TestRunJob_RerunRetriesOnlyFailedPart(t *testing.T) {
 	require.Contains(t, shown, "failed permanently: the worker failed: exit status 1")
 
 	// The job runs again, with a worker that succeeds.
-	rerun := f.run("--on-exit", "finish", "--", "echo", "done")
+	rerun := f.run("--on-exit", "finish", "--retry-failed", "--", "echo", "done")
 	require.Equal(t, "1 | done\n", rerun.requireJobDone())
 }
 

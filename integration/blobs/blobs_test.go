@@ -220,13 +220,13 @@ func TestImport_RoundTripsWithExport(t *testing.T) {
 	require.Regexp(t, `(?m)^2 +- +sequence:812,offset:1234$`,
 		back.mustRun(true, "checkpoint", "export", group, back.URL(), "--names", "lowercase", "--dry-run"))
 	require.Empty(t, back.names(), "a dry run writes nothing")
-	for _, replaced := range []string{`"partition":"2","absent":true`, `"partition":"2","sequence_number":812`} {
-		// The command finds the namespace itself.
-		written := back.run(true, "checkpoint", "export", hub+"/"+consumers, back.URL(), "--names", "lowercase")
-		require.False(t, written.failed, written.log)
-		require.Contains(t, written.log, "5 checkpoints written")
-		require.Contains(t, written.out, replaced)
-	}
+
+	// The command finds the namespace itself.
+	export := []string{"checkpoint", "export", hub + "/" + consumers, back.URL(), "--names", "lowercase"}
+	require.Contains(t, back.mustRun(true, export...), `"partition":"2","absent":true`)
+	back.put(folded+"/checkpoint/2", map[string]string{"offset": "1200", "sequencenumber": "800"})
+	require.Contains(t, back.mustRun(true, export...), `"partition":"2","sequence_number":800`)
+
 	var read []struct {
 		PartitionID    string
 		SequenceNumber int64
@@ -449,12 +449,12 @@ func TestSASToken_SufficesAndIsRedacted(t *testing.T) {
 	reading, secret := token(sas.ContainerPermissions{Read: true, List: true})
 	s.mustRun(false, "checkpoint", "import", group, reading)
 	require.Equal(t, map[string]string{"0": "1 2"}, s.positions())
+	s.put(group+"/checkpoint/0", map[string]string{"offset": "0", "sequencenumber": "0"})
 	denied := s.run(false, "checkpoint", "export", group, reading, "--names", "exact")
 	require.True(t, denied.failed)
 	require.Contains(t, denied.log, "is denied")
 	require.NotContains(t, denied.log, secret)
 	writing, _ := token(sas.ContainerPermissions{Read: true, List: true, Write: true, Create: true})
-	s.put(group+"/checkpoint/0", map[string]string{"offset": "0", "sequencenumber": "0"})
 	s.mustRun(false, "checkpoint", "export", group, writing, "--names", "exact")
 	require.Equal(t, new("1"), s.metadata(group + "/checkpoint/0")["Sequencenumber"])
 }
