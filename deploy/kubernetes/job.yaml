@@ -4,7 +4,7 @@
 # a nightly run, put this spec into a CronJob. A run's records stay in etcd until "tenure group delete".
 #
 # The log lists any failed parts. To retry only those, delete the Job, set RUN to that run's UID (shown in the log and
-# by "tenure group list"), and apply it again.
+# by "tenure group list"), add --retry-failed, and apply it again.
 #
 # The image must contain both your worker and the tenure command: see ../Dockerfile.
 apiVersion: batch/v1
@@ -26,7 +26,6 @@ spec:
           - type: DisruptionTarget
             status: "True"
       # Some parts have failed permanently (see the log), and the rest are done. New pods would report the same.
-      # After a fix, create the Job again with --retry-failed.
       - action: FailJob
         onExitCodes:
           containerName: worker

@@ -86,6 +86,9 @@ func TestManifests_JobHandlesEachPartOnce(t *testing.T) {
 	pod.Containers[0].Args = slices.Insert(pod.Containers[0].Args, 1, "--max-attempts=1")
 	failed := int(rule.OnExitCodes.Values[0])
 	require.Equal(t, []int{failed, failed, failed}, run("july", `[ "$TENURE_WORKER_PARTITION" != us ]`))
+	require.Equal(t, []int{failed, failed, failed}, run("july", send))
+
+	pod.Containers[0].Args = slices.Insert(pod.Containers[0].Args, 1, "--retry-failed")
 	require.Equal(t, []int{0, 0, 0}, run("july", send))
 	requireSent("us")
 }
