@@ -72,6 +72,10 @@ const (
 
 	// StartInOpen leaves the choice to Open, which gets the zero position, for example to start at a time.
 	StartInOpen
+
+	// StartInFuture is like StartInOpen, for a time that has not come yet. Open cannot report such a start, so
+	// [Consumer.RunToEnd] rejects it instead of waiting.
+	StartInFuture
 )
 
 // startOf returns where a partition without a checkpoint starts.

@@ -145,7 +145,7 @@ func (o *ownership[T]) startWithoutCheckpoint(start Start, bounds Bounds) tenure
 	case StartAtLatest:
 		at = bounds.Latest
 		o.logStart("after the latest event", hasEvents)
-	case StartInOpen:
+	case StartInOpen, StartInFuture:
 		o.logStart("at the stream's configured position", hasEvents)
 	}
 

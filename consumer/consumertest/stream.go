@@ -193,7 +193,7 @@ func (c *streamCheck[T, ID]) checkStart(ctx context.Context) (resumption, error)
 		case consumer.StartAtEarliest:
 		case consumer.StartAtLatest:
 			zero.next = len(c.want)
-		case consumer.StartInOpen:
+		case consumer.StartInOpen, consumer.StartInFuture:
 			return resumption{after: tenure.Earliest()}, nil
 		}
 	}

@@ -159,6 +159,8 @@ func (s *Stream) start(partition string) consumer.Start {
 		return consumer.StartAtLatest
 	case isSet(start.Earliest):
 		return consumer.StartAtEarliest
+	case start.EnqueuedTime != nil && start.EnqueuedTime.After(time.Now()):
+		return consumer.StartInFuture
 	}
 
 	return consumer.StartInOpen

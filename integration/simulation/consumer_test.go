@@ -265,6 +265,10 @@ func (c *consumers) newRunner(m *member) (runner, error) {
 		handler = consumer.Loop(m.ackWait(), m.runLoop)
 	}
 
+	if c.g.w.startsToEnd && in.Bounds && !in.hasLedger() {
+		return m.newToEnd(handler.OnSkip(m.onSkip))
+	}
+
 	return consumer.New(m.process.client, stream{m}, handler.OnSkip(m.onSkip), m.consumerOptions())
 }
 

@@ -142,6 +142,10 @@ func (g *generator) aroundConsumer() {
 	data := []string{
 		"add", "unlist", "burst", "large", "slow key", "compact stream", "outage of broker", "throttle", "repeat",
 	}
+	if spec.Program.Bounds && !spec.Program.hasLedger() {
+		g.actions = append(g.actions, "to end")
+	}
+
 	if spec.Program.Bounds {
 		data = append(data, "recreate", "expire", "truncate", "truncate", "drop reader")
 	}

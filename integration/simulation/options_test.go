@@ -19,6 +19,7 @@ func TestGenerator_SetsAllOptions(t *testing.T) {
 		"balancer.Options.Prefix":                 "it changes only the names of keys",
 		"balancer.Options.Store":                  "it is for the command",
 		"consumer.Source.Alive":                   "its result is only passed on to the probe",
+		"consumer.Source.pollInterval":            "Poll sets it, and only monitors read it",
 		"etcdstore.CheckpointStoreOptions.Prefix": "it changes only the names of keys",
 	}
 

@@ -33,6 +33,7 @@ func actions() map[string]action {
 		"deploy": (*world).deploy,
 		"add":    (*world).addPartition,
 		"unlist": (*world).unlist,
+		"to end": (*world).runToEnd,
 
 		// A process has trouble.
 		"cut":        onProcess((*process).cut),

@@ -77,6 +77,8 @@ type world struct {
 	armed *armedStep
 	since map[condition]*sighting
 	rules map[[1]uintptr]string // by the program counter of their calls
+
+	startsToEnd bool // the process that is being started calls RunToEnd
 }
 
 type phase int

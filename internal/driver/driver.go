@@ -51,6 +51,10 @@ type Config struct {
 	// Hold is published in the member's record, see [groups.MemberRecord].HoldSeconds.
 	Hold time.Duration
 
+	// OnRemaining, if set, is called by a consumer's RunToEnd after each read of the checkpoints, with the number of
+	// partitions that are behind, and of the sequence numbers that they have left.
+	OnRemaining func(partitions int, events int64)
+
 	// Sparse is published in the member's record, see [groups.MemberRecord].Sparse.
 	Sparse bool
 

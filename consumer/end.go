@@ -1,0 +1,321 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+const (
+	// RunToEnd reads the checkpoints at this interval, and less often in a group with over 1,000 partitions.
+	endInterval             = time.Second
+	endIntervalPerPartition = time.Millisecond
+
+	// lastReadTimeout limits the read that follows a stop.
+	lastReadTimeout = 2 * time.Second
+
+	// maxBoundsCalls is the number of concurrent calls with which RunToEnd finds the ends.
+	maxBoundsCalls = 32
+)
+
+// RunToEnd is like [Consumer.Run], but also returns once the group has handled or skipped all events that the stream
+// had at the call. Use it for a nightly export, a replay or a test. Any number of processes can share the work, and
+// each returns when the whole group is done. The end is no cutoff: later events may be handled too.
+//
+// It returns nil only if the stored checkpoints of all partitions are at the end. If they already are, it returns
+// without joining the group. It waits for a partition that is failing or paused, so give ctx a deadline. If it stops
+// before the end, its error names the partitions that are behind, and wraps ctx's cause.
+//
+// # Errors
+//
+// Besides those of Run:
+//
+//   - [tenure.ErrInvalidArgument] for a stream without [Source].Bounds, a handler from package exactlyonce, and a
+//     partition without a checkpoint that starts at a time in the future.
+//   - The stream's error if it cannot list the partitions or their bounds at the call, which is not retried.
+//   - A [TruncatedError] if a checkpoint is beyond the end at the call.
+//   - An error if a partition is recreated before the group has reached its end.
+//
+// # Limits
+//
+// The last checkpoints follow the last events by up to Options.CheckpointInterval, and a [Batch]'s wait or a [Loop]'s
+// next flush. So a Loop must also flush on a timer. If it starts after a snapshot, the checkpoint still decides.
+//
+// Events that expire before they are read are reported as usual, and do not make it fail. Partitions that are added
+// later are not awaited. With [StartInOpen], an idle partition must report its start, see [Page].End.
+//
+// Each process calls Bounds once for each partition, 32 at a time. It reads all checkpoints once a second, or
+// every 10 s for 10,000 partitions.
+func (c *Consumer) RunToEnd(ctx context.Context) error {
+	if c.source.Bounds == nil {
+		return &tenure.ArgumentError{Field: "stream.Source.Bounds", Value: "nil", Want: "a function, to find the end"}
+	}
+
+	// If the database was restored from a backup, the checkpoints stay at the end until each owner has opened its ledger.
+	// We would report success before the lost events are applied again.
+	if c.hasLedger {
+		return &tenure.ArgumentError{
+			Field: "handler", Value: "from exactlyonce",
+			Want: "one from Each, Batch or Loop, because checkpoints cannot prove that a database still has their events",
+		}
+	}
+
+	prefix := c.options.Prefix
+	if store := c.options.Store; store != nil {
+		prefix = store.Session().Keys.Prefix
+	}
+
+	records, err := groups.Open(c.etcd, prefix, c.options.Logger)
+	if err != nil {
+		return err
+	}
+	defer records.Close()
+
+	end := &streamEnd{source: &c.source, records: records, onRemaining: c.options.Driver.OnRemaining}
+	if err := end.find(ctx); err != nil {
+		return fmt.Errorf("find the end of the stream: %w", err)
+	}
+
+	if end.isReached() {
+		return nil
+	}
+
+	return c.runUntil(ctx, end)
+}
+
+// runUntil calls Run, and stops it when the end is reached or can no longer be.
+func (c *Consumer) runUntil(ctx context.Context, end *streamEnd) error {
+	running, stop := context.WithCancel(ctx)
+	awaited := make(chan error, 1)
+	go func() {
+		defer stop()
+
+		awaited <- end.await(running)
+	}()
+
+	err := c.Run(running)
+	stop()
+	err = errors.Join(err, <-awaited)
+
+	// The drain has stored further checkpoints. If they cannot be read, the earlier ones decide.
+	if !end.isReached() {
+		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastReadTimeout)
+		defer cancel()
+
+		if stored, err := end.read(bounded); err == nil {
+			end.compare(stored)
+		}
+	}
+
+	if end.isReached() {
+		return err
+	}
+
+	return fmt.Errorf("stopped before the end, %s: %w", end.describeBehind(), errors.Join(context.Cause(ctx), err))
+}
+
+// streamEnd is where a stream ended when [Consumer.RunToEnd] was called, and how far the group is from there.
+type streamEnd struct {
+	source      *Source
+	records     *groups.Store
+	onRemaining func(partitions int, events int64) // may be nil
+
+	partitions []partitionEnd
+	behind     []string // at the latest read
+}
+
+// partitionEnd is the same for one partition.
+type partitionEnd struct {
+	id     string
+	bounds Bounds
+
+	// earlierGeneration is that of the checkpoint at the call.
+	earlierGeneration string
+
+	// wasCurrent means that a read has shown no checkpoint of an earlier generation.
+	wasCurrent bool
+}
+
+func (e *streamEnd) isReached() bool { return len(e.behind) == 0 }
+
+// find asks the stream for its end.
+func (e *streamEnd) find(ctx context.Context) error {
+	var ids []string
+	err := protect(func() (err error) {
+		ids, err = e.source.Partitions(ctx)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("list the partitions: %w", err)
+	}
+
+	// The checkpoint of a truncated partition is beyond its end, and would count as caught up. It is read before the
+	// bounds, because another member may pass those at any time.
+	stored, err := e.read(ctx)
+	if err != nil {
+		return err
+	}
+
+	e.partitions = make([]partitionEnd, len(ids))
+	calls, ctx := errgroup.WithContext(ctx)
+	calls.SetLimit(maxBoundsCalls)
+
+	for i, id := range ids {
+		p := &e.partitions[i]
+		p.id = id
+
+		calls.Go(func() error {
+			if err := protect(func() error { return p.find(ctx, e.source, stored[id]) }); err != nil {
+				return fmt.Errorf("partition %.128q: %w", id, err)
+			}
+
+			return nil
+		})
+	}
+
+	if err := calls.Wait(); err != nil {
+		return err //nolint:wrapcheck // It names the partition.
+	}
+
+	e.compare(stored)
+	return nil
+}
+
+func (p *partitionEnd) find(ctx context.Context, source *Source, stored driver.Progress) (err error) {
+	if stored.IsZero() && source.startOf(p.id) == StartInFuture {
+		return &tenure.ArgumentError{Field: "the start", Value: "a time in the future", Want: "one before the end"}
+	}
+
+	p.earlierGeneration = stored.Generation()
+	p.bounds, err = source.boundsOf(ctx, p.id)
+	if err != nil || p.bounds.isRecreatedSince(stored.Position) {
+		return err
+	}
+
+	return p.bounds.checkEnd(highestNumber(stored))
+}
+
+// read returns the checkpoints at one revision, by partition. A corrupt one proves nothing, and is omitted.
+func (e *streamEnd) read(ctx context.Context) (map[string]driver.Progress, error) {
+	session := e.records.Session
+	kvs, revision, err := session.List(ctx, e.source.Group, record.KindCheckpoint)
+	if err != nil {
+		return nil, fmt.Errorf("read the checkpoints: %w", err)
+	}
+
+	group := groups.NewSnapshot(e.source.Group, revision)
+	for _, kv := range kvs {
+		group.Set(session.Keys, kv)
+	}
+
+	stored := make(map[string]driver.Progress, len(kvs))
+	for id, c := range group.Checkpoints {
+		stored[id] = driver.Progress{Position: c.Position, State: c.State}
+	}
+
+	return stored, nil
+}
+
+// await returns when the end is reached or ctx is canceled, or with an error if a partition was recreated.
+func (e *streamEnd) await(ctx context.Context) error {
+	interval := max(endInterval, time.Duration(len(e.partitions))*endIntervalPerPartition)
+
+	for !e.isReached() && retry.Sleep(ctx, interval) == nil {
+		// The member reports problems with etcd.
+		stored, err := e.read(ctx)
+		if err != nil {
+			continue
+		}
+
+		e.compare(stored)
+		for _, p := range e.partitions {
+			if err := p.checkGeneration(ctx, e.source, stored[p.id].Generation()); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// checkGeneration returns an error if a checkpoint's generation has replaced the one whose end we wait for.
+func (p *partitionEnd) checkGeneration(ctx context.Context, source *Source, generation string) error {
+	if !areOtherGenerations(generation, p.bounds.Generation) || generation == p.earlierGeneration {
+		return nil
+	}
+
+	// Generations have no order, so only the stream can tell. If it fails, the next read asks again.
+	return protect(func() error {
+		now, _ := source.boundsOf(ctx, p.id)
+		if !areOtherGenerations(now.Generation, p.bounds.Generation) {
+			return nil
+		}
+
+		return fmt.Errorf("partition %.128q was recreated, and its earlier events are gone", p.id)
+	})
+}
+
+// compare finds the partitions that are behind. All must be at their ends in the same read, because an operator may
+// reset one.
+func (e *streamEnd) compare(stored map[string]driver.Progress) {
+	var events int64
+	e.behind = nil
+
+	for i := range e.partitions {
+		p := &e.partitions[i]
+		if left, isReached := p.compare(stored[p.id].Position); !isReached {
+			events += left
+			e.behind = append(e.behind, p.id)
+		}
+	}
+
+	if e.onRemaining != nil {
+		e.onRemaining(len(e.behind), events)
+	}
+}
+
+// compare returns how many sequence numbers are left after a checkpoint, and whether it is at the end.
+func (p *partitionEnd) compare(at tenure.Position) (left int64, isReached bool) {
+	earliest, latest := p.bounds.Earliest.SequenceNumber(), p.bounds.Latest.SequenceNumber()
+
+	// A checkpoint without a generation that is beyond the end belongs to an earlier hub, unless it has got there since.
+	p.wasCurrent = p.wasCurrent || !p.bounds.isRecreatedSince(at)
+
+	switch {
+	case !p.wasCurrent, areOtherGenerations(at.Generation(), p.bounds.Generation):
+		return latest - earliest, false
+
+	case at.IsZero():
+		// Even an empty partition needs a checkpoint. Without one, a group that starts at the latest event would resolve
+		// that again in its next run, and lose the events in between.
+		return latest - earliest, false
+
+	case !at.HasSequenceNumber():
+		return latest - earliest, earliest == latest || at.Offset() == p.bounds.Latest.Offset()
+	}
+
+	// If the remaining events have expired, an owner must still report that.
+	return latest - max(earliest, at.SequenceNumber()), at.SequenceNumber() >= latest
+}
+
+// describeBehind names the first ten partitions that are behind.
+func (e *streamEnd) describeBehind() string {
+	const most = 10
+
+	named := e.behind[:min(len(e.behind), most)]
+	text := fmt.Sprintf("%d of %d partitions are behind: %.128q", len(e.behind), len(e.partitions), named)
+	if len(e.behind) > most {
+		text += " and others"
+	}
+
+	return text
+}

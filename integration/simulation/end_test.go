@@ -1,0 +1,66 @@
+package simulation
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tenure-go/tenure/consumer"
+)
+
+// This file has a further process that calls RunToEnd, and exits when that returns.
+
+// runToEnd starts it on a machine of its own.
+func (w *world) runToEnd(step) {
+	w.startsToEnd = true
+	w.addMachine()
+	w.startsToEnd = false
+}
+
+// toEnd is its consumer.
+type toEnd struct {
+	*consumer.Consumer
+
+	m *member
+}
+
+// newToEnd is consumer.New for it.
+func (m *member) newToEnd(handler consumer.Handler[*event]) (toEnd, error) {
+	// The other rules have to know that the member leaves.
+	options := m.consumerOptions()
+	options.Driver = options.Driver.Copy()
+	options.Driver.OnRemaining = func(partitions int, _ int64) {
+		defer m.process.w.lock()()
+
+		if partitions == 0 && m.process.isLive() {
+			m.process.stop()
+		}
+	}
+
+	c, err := consumer.New(m.process.client, stream{m}, handler, options)
+	return toEnd{Consumer: c, m: m}, err
+}
+
+// Run accepts any error, because many faults are a reason to stop before the end.
+func (c toEnd) Run(ctx context.Context) error {
+	m, w := c.m, c.m.process.w
+	defer w.lock()()
+
+	var earlier []*event
+	for _, p := range m.group.partitions {
+		earlier = slices.Concat(earlier, p.log.events)
+	}
+
+	var err error
+	w.unlocked(func() { err = c.RunToEnd(ctx) })
+	w.tracef("%v has run %s to its end: %v", m, m.group.id.Stream, err)
+
+	if err == nil {
+		m.endsAreReached(earlier)
+	}
+
+	if m.process.isLive() {
+		m.process.stop()
+	}
+
+	return nil
+}
