@@ -63,8 +63,15 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 	config.SourceInterval = listInterval
 
 	return config.guarded(ctx, f.group, func(ctx context.Context, _ *guard) error {
+		stream := f.stream()
+		if config.ExitAtEnd {
+			// The checkpoints save counting each file from its start. If they cannot be read, the consumer reports that.
+			stored, _ := config.Store.ListCheckpoints(ctx, f.group)
+			stream = newBoundedFiles(f, stored)
+		}
+
 		return config.consume(ctx, func(out *output) (Runner, error) {
-			return newPrinter(config, f.stream(), out, lineEvent)
+			return newPrinter(config, stream, out, lineEvent)
 		})
 	})
 }

@@ -31,7 +31,7 @@ func newPrinter[T any](
 	options := config.Options
 	options.ReadAhead = 2 * maxBatch
 	options.Store = config.Store
-	options.Driver = &driver.Config{Command: commandName, BatchLimit: sizes.of}
+	options.Driver = &driver.Config{Command: commandName, BatchLimit: sizes.of, OnRemaining: config.OnRemaining}
 	handler := consumer.Batch(min(maxBatch, options.CheckpointCount), 0, handle)
 
 	return consumer.New(config.Store.Session().Client, stream, handler, &options)

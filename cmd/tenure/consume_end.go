@@ -1,0 +1,78 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/consumer"
+)
+
+// consumeToEnd is "tenure consume --exit-at-end".
+func (a *app) consumeToEnd(ctx context.Context, f consumeFlags) error {
+	// If the events went to the terminal too, they would bury the progress.
+	showsProgress := isTerminal(a.stderr) && !isTerminal(a.stdout)
+
+	var progress endProgress
+	err := a.consume(ctx, f, func(partitions int, events int64) {
+		if line := progress.update(partitions, events); line != "" && showsProgress {
+			a.notef("%s", line)
+		}
+	})
+
+	_, isExplained := errors.AsType[*problem.Error](err)
+	_, isTruncated := errors.AsType[*consumer.TruncatedError](err)
+
+	switch {
+	case progress.isAtEnd, isExplained:
+		return err
+	case err == nil:
+		// A signal has arrived before the consumer was started.
+		return stoppedBeforeEnd("stopped before the end")
+	case errors.Is(err, context.Canceled):
+		return stoppedBeforeEnd(err.Error())
+	case errors.Is(err, tenure.ErrInvalidArgument):
+		return problem.Misuse(err.Error(), "Use an earlier --from, or omit --exit-at-end.")
+	case isTruncated:
+		return &problem.Error{What: "the stream has gone back", Err: err,
+			Do: advice.Text(`Follow "When a stream goes back" in docs/positions.md, and run the command again.`)}
+	}
+
+	return err
+}
+
+func stoppedBeforeEnd(what string) error {
+	return &problem.Error{Kind: exitBySignal + problem.Kind(syscall.SIGINT), What: what,
+		Do: advice.Text("Run the same command again. It continues at the checkpoints.")}
+}
+
+// endProgress is how far a group is from the end of its stream.
+type endProgress struct {
+	total   int64 // the most events that were left
+	shown   string
+	isAtEnd bool
+}
+
+// update returns a line for the user, or "" if that has not changed.
+func (p *endProgress) update(partitions int, events int64) string {
+	p.total = max(p.total, events)
+	p.isAtEnd = partitions == 0
+
+	line := "100%  at the end of all partitions"
+	if !p.isAtEnd {
+		line = fmt.Sprintf("%3d%%  %s left in %s", 100*(p.total-events)/max(p.total, 1),
+			screen.Count(int(events), "event", "events"), screen.Count(partitions, "partition", "partitions"))
+	}
+
+	if line == p.shown {
+		return ""
+	}
+
+	p.shown = line
+	return line
+}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	dir := folderWith(t, map[string]string{"a": "one\ntw", "empty": ""})
+
+	prints := func(bodies ...string) {
+		r := f.consumeFiles(dir, "--exit-at-end")
+		r.printsNext(bodies...)
+		require.Empty(t, r.remainingOutput())
+		require.NoError(t, r.ended())
+	}
+
+	// An unfinished line is left for a later run.
+	prints("one")
+	prints()
+	appendTo(t, filepath.Join(dir, "a"), "o\n")
+	prints("two")
+
+	// Another file with as many lines is not at its end.
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "a"), []byte("uno\ndos\n"), 0o600))
+	f.consumeFiles(dir, "--exit-at-end").requireExit(exitFailure, "was replaced", "When a stream goes back")
+}
+
+func TestConsumeToEnd_FailsIfStoppedEarlier(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	dir := folderWith(t, map[string]string{"a": ""})
+	require.NoError(t, f.consumeFiles(dir, "--exit-at-end").ended())
+
+	f.operate("partition pause orders/billing a").require(t, exitOK)
+	appendTo(t, filepath.Join(dir, "a"), "one\n")
+
+	r := f.consumeFiles(dir, "--exit-at-end")
+	r.logged("joined the group", 1)
+	r.signal(syscall.SIGTERM)
+	r.requireExit(exitBySignal+int(syscall.SIGINT), `partitions are behind: ["a"]`, "Run the same command again")
+}
+
+func TestEndProgress_ReportsOnlyChanges(t *testing.T) {
+	t.Parallel()
+	var p endProgress
+
+	require.Equal(t, "  0%  4,000 events left in 2 partitions", p.update(2, 4000))
+	require.Empty(t, p.update(2, 4000))
+	require.Equal(t, " 75%  1,000 events left in 1 partition", p.update(1, 1000))
+	require.Equal(t, "100%  at the end of all partitions", p.update(0, 0))
+}
