@@ -17,6 +17,12 @@ import (
 // [Claim.Checkpoint]. To write the checkpoint only if the partition is unowned, claim the partition instead and pass
 // the checkpoint to [Claim.Release].
 //
+// To reset a consumer, use "tenure checkpoint reset" instead. SetCheckpoint has two traps:
+//
+//   - A handler that keeps failing may write no checkpoint, and so never notices the new one.
+//   - It replaces the whole [tenure.CheckpointState]. Without its Ledger, package exactlyonce misses a restore of its
+//     database.
+//
 // ops and errors are as for [Claim.Checkpoint]. The write is applied at most once, because it compares the revision of
 // the checkpoint that it replaces. If a response is lost and another client writes in the meantime, the error is
 // [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare misses one case: a partition's first
