@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -62,14 +63,28 @@ func TestRun_CompletesEachPartOnce(t *testing.T) {
 	t.Run("real", func(t *testing.T) { runReal(t, 6, test) })
 }
 
-// The log gives the reason for a new plan.
+func TestRun_LogsOneLinePerPart(t *testing.T) {
+	const parts, startAndStop = 5, 7
+
+	run(t, parts, func(t *testing.T, f *fleet) {
+		var count tally
+		p := f.start("a", count.handler(), parallelism(1))
+
+		require.NoError(t, p.result())
+		require.Equal(t, parts, p.logged("part done"))
+		require.LessOrEqual(t, p.logs.Len(), parts+startAndStop)
+	})
+}
+
+// The debug log gives the reason for a new plan.
 func TestRun_LogsReasonsForPlans(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
+		debug, logs := observer.New(zap.DebugLevel)
 		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
 			return work(ctx, 2*time.Second) // The planner sees that the part has begun.
-		}))
+		}), func(o *Options) { o.Logger = zap.New(debug) })
 		require.NoError(t, p.result())
-		planned := p.logs.FilterMessage("planned").All()
+		planned := logs.FilterMessage("planned").All()
 		require.Equal(t, "a partition is finished", planned[len(planned)-1].ContextMap()["reason"])
 	})
 }

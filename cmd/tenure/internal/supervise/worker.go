@@ -360,7 +360,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 
 		return ErrStopped
 	case done:
-		w.log.Info("worker finished")
+		w.log.Debug("worker finished")
 		w.saveLast(w.partition.Mark)
 
 		return nil
