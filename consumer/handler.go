@@ -45,15 +45,20 @@ func Each[T any](handle func(ctx context.Context, event Event[T]) error) Handler
 }
 
 // Batch returns a handler that processes up to size events of one partition at a time, waiting at most wait for a batch
-// to fill. A drain does not wait for a batch to fill: the next owner reads those events again. Nor does a batch wait
-// for more events than fit in [Options].BufferBytes. With [Options].Concurrency, the waiting events are divided among
-// the idle calls, even after the wait, so batches grow only once all calls are busy.
+// to fill. Use it for a transaction or an idempotent bulk write: a batch must succeed or fail as a whole. If batching
+// saves no time, use [Each].
 //
-// A batch must succeed or fail as a whole, like a transaction or an idempotent bulk write. A batch that fails is
-// halved, until it is small enough to succeed or the bad event is alone. The halves are tried in order: immediately, or
-// after [Options].RetryDelay if the error is transient. Batches grow again as calls succeed, so choose a size that the
-// destination accepts. A retry can have other events than the call that has failed. Only a call with a single
-// event counts as an attempt, is reported to the operator, or can be skipped. This also applies to [tenure.Permanent].
+// Choose a size that the destination accepts, and that takes less than half the drain timeout, because a move or a
+// shutdown waits for the call in progress. If a batch fails, the consumer splits it to find the bad event.
+//
+// # Failed batches
+//
+// A batch that fails is halved, until it is small enough to succeed or the bad event is alone. The halves are tried in
+// order: immediately, or after [Options].RetryDelay if the error is transient. Batches grow again as calls succeed. A
+// retry can have other events than the call that has failed. Only a call with a single event counts as an attempt, is
+// reported to the operator, or can be skipped. This also applies to [tenure.Permanent].
+//
+// # Rate limits
 //
 // A batch with one key, as always without Concurrency, stays whole for its first three transient errors, and after
 // [tenure.RetryAfter]. So mark the errors of a strict rate limit with RetryAfter, or batches shrink to single events.
@@ -62,8 +67,11 @@ func Each[T any](handle func(ctx context.Context, event Event[T]) error) Handler
 // RetryAfter delays all keys of a batch, and one that shares a batch of 100 with a throttled key may wait for seven
 // such delays. If keys fail independently, use [Each].
 //
-// A drain waits for the call in progress, so choose a size that takes less than half the drain timeout. If batching
-// saves no time, use [Each].
+// # Batches that do not fill
+//
+// A drain does not wait for a batch to fill: the next owner reads those events again. Nor does a batch wait for more
+// events than fit in [Options].BufferBytes. With [Options].Concurrency, the waiting events are divided among the idle
+// calls, even after the wait, so batches grow only once all calls are busy.
 func Batch[T any](size int, wait time.Duration, handle func(ctx context.Context, events []Event[T]) error) Handler[T] {
 	return Handler[T]{size: size, wait: wait, handle: handle}
 }
