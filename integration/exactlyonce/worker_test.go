@@ -18,18 +18,6 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
-// python returns the path of a Python with psycopg. Debian's python3-psycopg installs it for the system Python.
-func python(t *testing.T) string {
-	t.Helper()
-	for _, path := range []string{"python3", "/usr/bin/python3"} {
-		if testkit.Command(path, "-c", "import psycopg").Run() == nil {
-			return path
-		}
-	}
-	t.Fatal("no python3 can import psycopg (on Debian, install python3-psycopg)")
-	return ""
-}
-
 // The documented worker recipe inserts each line once, even though one worker is killed and another is replaced while
 // paused. The workers receive no checkpoint, as if they had died before reporting one. They also read a table outside a
 // transaction, which is a common addition to the recipe.
@@ -59,7 +47,7 @@ type recipe struct {
 
 func newRecipe(t *testing.T, server *pgtest.Server) *recipe {
 	t.Helper()
-	interpreter := python(t)
+	interpreter := pgtest.Python(t)
 	name, err := server.NewDatabase()
 	require.NoError(t, err)
 	db := pgtest.Open(t, server.URL(name))

@@ -248,3 +248,16 @@ func CloseShared() error {
 	}
 	return shared.server.Close()
 }
+
+// Python returns an interpreter that can import psycopg.
+func Python(tb testing.TB) string {
+	tb.Helper()
+	for _, path := range []string{"python3", "/usr/bin/python3"} {
+		if testkit.Command(path, "-c", "import psycopg").Run() == nil {
+			return path
+		}
+	}
+
+	tb.Fatal("no python3 can import psycopg (on Debian, install python3-psycopg)")
+	return ""
+}
