@@ -90,8 +90,6 @@ func ExampleLoop() {
 }
 
 // A partition counts letters in memory. It saves a snapshot on a timer and before it moves, and resumes from that.
-//
-//nolint:gocognit // The documentation would not show a helper.
 func ExampleReceiver_StartAfter() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()

@@ -16,6 +16,8 @@ import (
 )
 
 // limited gives each partition its share of a group's events per second.
+//
+//nolint:forcetypeassert // The map has only limiters.
 func limited[T any](share rate.Limit, handle func(context.Context, consumer.Event[T]) error) consumer.Handler[T] {
 	var limiters sync.Map
 
@@ -30,6 +32,8 @@ func limited[T any](share rate.Limit, handle func(context.Context, consumer.Even
 }
 
 func TestLimited_HoldsThroughJoins(t *testing.T) {
+	t.Parallel()
+
 	for busy, want := range map[int]float64{8: 80, 1: 10} {
 		subtest(t, strconv.Itoa(busy), func(t *testing.T, w *world) {
 			s := consumertest.NewStream[int64](group, 8)

@@ -95,7 +95,7 @@ func failingOnceAt50(send func(received)) handler {
 }
 
 func TestNack_CostsThreeMoreFlushesOnTimer(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(_ *testing.T, w *world) {
 		const period = 5 * time.Minute
 		began := time.Now()
 		w.start(newTopic("g", 0, 999), failingOnceAt50(func(e received) {
@@ -108,7 +108,7 @@ func TestNack_CostsThreeMoreFlushesOnTimer(t *testing.T) {
 }
 
 func TestNack_CostsOneAckWaitIfOnlyFullBatchesAreFlushed(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(_ *testing.T, w *world) {
 		var batch []received
 		w.start(newTopic("g", 0, 999), failingOnceAt50(func(e received) {
 			if batch = append(batch, e); e.Value%100 == 99 {

@@ -733,6 +733,8 @@ func TestBounds_ShowEventsThatExpireAheadOfReader(t *testing.T) {
 }
 
 func TestStart_WithoutCheckpointIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+
 	for name, test := range map[string]struct {
 		start consumer.Start
 		last  int64

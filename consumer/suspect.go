@@ -57,6 +57,7 @@ func (d *delivery[T]) limitForSuspect(limit int) int {
 	if next == nil {
 		return 0
 	}
+
 	defer d.schedule.Withdraw(next)
 
 	end := w.suspect.number

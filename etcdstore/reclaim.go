@@ -76,7 +76,7 @@ func (s *Store) reclaimOwnerships(ctx context.Context, term *lease.Term, cause e
 			break
 		}
 
-		var failures []error
+		var failures []error //nolint:prealloc // It usually stays empty.
 		for i, result := range s.sendClaims(ctx, term, attempts) {
 			isKept, err := s.completeReclaim(attempts[i], term, result)
 			failures = append(failures, err)

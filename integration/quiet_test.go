@@ -40,6 +40,7 @@ const starvationWarning = "starved of CPU"
 
 var warningOrError = regexp.MustCompile(`(?m)^.*\s(WARN|ERROR)\s.*$`)
 
+//nolint:tparallel // Examples that read the hub would disconnect each other.
 func TestExamples_LogNoWarnings(t *testing.T) {
 	t.Parallel()
 	services := startQuietServices(t)
@@ -90,6 +91,7 @@ func TestWorkers_LogNoWarnings(t *testing.T) {
 
 	for _, worker := range workers {
 		t.Run(worker.Name(), func(t *testing.T) {
+			t.Parallel()
 			p := services.newPlay(t, worker.Name())
 			for _, id := range []string{"a", "b"} {
 				require.NoError(t, os.WriteFile(filepath.Join(p.dir, id), []byte("one\ntwo\n"), 0o600))

@@ -231,7 +231,7 @@ func TestRunJob_WithoutProgressAcceptsMorePartitions(t *testing.T) {
 	require.NoError(t, f.runJob("true", "--partitions", "2", "--retry-failed").ended())
 }
 
-// A job keeps all its parts. If the first process ran them with a lower number, the next would be refused with that one.
+// A job keeps all its parts. If one process ran them with a lower number, the next would be refused with that one.
 func TestRunJob_WithoutProgressRefusesFewerPartitions(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)

@@ -160,7 +160,8 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 
 	due, _ := l.due(in, (*event).isUnderWay)
 	if e := find(due, func(e *event) bool { return !r.loop.holds(e) }); e != nil {
-		l.p.expectf(w.within(20*time.Second, [3]any{r, e, replayedUpTo}, l.hasLostEvents()), "%v does not get %v", l.p.owner, e)
+		l.p.expectf(w.within(20*time.Second, [3]any{r, e, replayedUpTo}, l.hasLostEvents()),
+			"%v does not get %v", l.p.owner, e)
 	}
 }
 
