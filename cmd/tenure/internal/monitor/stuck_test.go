@@ -2,6 +2,8 @@ package monitor
 
 import (
 	"context"
+	"fmt"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
 )
 
@@ -88,4 +91,38 @@ func TestStuck_NotIfRetryWaitsBehindLongPart(t *testing.T) {
 		require.Len(t, f.page.Groups.failing(f.lag.group()), 1)
 		f.requireStuck(0)
 	})
+}
+
+func TestStuck_AllowsForEndlessAckWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// The program states "forever", and both Poll's interval and a stall limit come on top of that.
+		f := newFleet(t, lagByOwners)
+		f.stallLimit = time.Hour
+		f.publishEvery(busy)
+		f.consume(consumer.Loop(math.MaxInt64, func(ctx context.Context, r *consumer.Receiver[int64]) error {
+			for {
+				if _, err := r.Receive(ctx, 100); err != nil {
+					return err
+				}
+			}
+		}), "a")
+
+		// A sum that overflows would page as soon as an event is waiting.
+		for range 10 {
+			pass(time.Minute)
+			f.requireStuck(0)
+			require.Positive(t, f.snapshot().Members["a"].HoldSeconds)
+			require.Zero(t, f.standstillOf("a"))
+		}
+	})
+}
+
+// standstillOf scrapes the metric of TenureCheckpointStandsStill.
+func (f *fleet) standstillOf(member string) float64 {
+	f.scrape()
+	seconds, found := f.scrapes[len(f.scrapes)-1][fmt.Sprintf("tenure_standstill_seconds{instance=%q,group=%q}",
+		member, f.lag.group())]
+	require.True(f.t, found)
+
+	return seconds
 }
