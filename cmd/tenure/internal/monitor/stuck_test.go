@@ -126,3 +126,20 @@ func (f *fleet) standstillOf(member string) float64 {
 
 	return seconds
 }
+
+func TestStuck_OutlastsNewRunsWhileLagHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, lagByOwners)
+		f.warmUp()
+
+		// The source hangs, and ignores its context.
+		f.broker.change(func(s *brokerState) { s.hangs = t.Context().Done() })
+		pass(7 * time.Minute)
+		f.requireStuck(4)
+
+		// Member b takes over while its call of Lag still hangs. Its new partitions must not look idle.
+		f.kill("a")
+		pass(5 * time.Minute)
+		f.requireStuck(4)
+	})
+}
