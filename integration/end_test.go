@@ -122,6 +122,26 @@ func TestStartTime_InFutureHasNoLagAndSkipsEarlierEvents(t *testing.T) {
 	require.Zero(t, lag)
 }
 
+func TestStartTime_InFutureSkipsEventsThatArriveOnOpenLink(t *testing.T) {
+	t.Parallel()
+	n := newNightly(t, hubsim.Options{Partitions: 1, AppendRate: 50})
+	start := time.Now().Add(2 * time.Second).Truncate(time.Millisecond)
+	stream := n.open(azeventhubs.StartPosition{EnqueuedTime: &start, Inclusive: true})
+
+	reader, err := stream.Open(t.Context(), &consumer.Partition{ID: "0"}, tenure.Position{})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, reader.Close()) }()
+
+	// The hub finds no event at that time, and so starts the link at its end. Events keep arriving before the time.
+	var page consumer.Page[*azeventhubs.ReceivedEventData]
+	for len(page.Events) == 0 {
+		page, err = reader.Read(t.Context(), 1)
+		require.NoError(t, err)
+	}
+
+	require.GreaterOrEqual(t, page.Events[0].Time, start)
+}
+
 // nightly is a hub whose group is run to its end from time to time.
 type nightly struct {
 	t    *testing.T
