@@ -81,3 +81,25 @@ func TestExpiring_OnlyIfGroupKeepsLosingEvents(t *testing.T) {
 		assert.Equal(t, test.want, test.reading.isEverExpiring(60), "%s, with hourly deletions", name)
 	}
 }
+
+func TestExpiring_MakesRateOfGroupUnknown(t *testing.T) {
+	t.Parallel()
+	var h History
+	var v *View
+
+	// For 12 minutes, partition 0 advances but keeps being overtaken. Partition 1 is idle.
+	for second := range int64(12 * 60) {
+		s := groups.NewSnapshot(tenure.NewGroup("orders", "billing"), second)
+		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(second)}
+		s.Checkpoints["1"] = tenure.Checkpoint{PartitionID: "1", Position: tenure.At(7)}
+
+		now := time.Unix(second, 0)
+		h.Add(s, now)
+		h.AddRetention(map[string]Retention{"0": {Dropped: 4 * second, Last: 4*second + 100}}, now)
+		v = h.Observe(nil, now)
+	}
+
+	// The sum of the other partitions would say that the fleet has stopped.
+	assert.Equal(t, 1, v.Summary.Expiring)
+	assert.InDelta(t, UnknownRate, v.Rate, 0)
+}
