@@ -129,6 +129,8 @@ func (v *View) markExpiring(ids map[string]bool) {
 	}
 
 	if v.Summary.Expiring > 0 {
+		// Their rates are unknown, and the sum of the others could make a busy fleet look stopped.
+		v.Rate = UnknownRate
 		v.setStates()
 	}
 }
