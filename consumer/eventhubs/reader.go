@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"time"
 
@@ -100,6 +101,14 @@ func (r *reader) receive(ctx context.Context, limit int) (err error) {
 
 	r.stream.hasRead.Store(true)
 	r.pending = events
+
+	// A hub may start a link at its end if the time is still to come, and then send the events that arrive until then.
+	if at := r.start.EnqueuedTime; at != nil {
+		r.pending = slices.DeleteFunc(events, func(e *azeventhubs.ReceivedEventData) bool {
+			return e.EnqueuedTime != nil && e.EnqueuedTime.Before(at.Truncate(time.Millisecond))
+		})
+	}
+
 	return nil
 }
 
