@@ -148,9 +148,11 @@ monitor:
   # Additional flags; see `tenure monitor --help`. With --public-errors, the page shows the errors of handlers and
   # checks to everyone who can reach it.
   extraArgs: []
-  # Measured: 4m and 53 MiB for 200 groups of 32 partitions.
+  # Measured with a scrape every 10 s and the page open: 50m and a peak of 70 MiB for 200 busy groups of 32 partitions, and
+  # 90m and 175 MiB for 500, without event hubs to query. The monitor's GOGC defaults to 50. A lower one in env saves
+  # memory, and costs CPU time.
   resources:
-    requests: { cpu: 20m, memory: 64Mi }
+    requests: { cpu: 20m, memory: 128Mi }
     limits: { memory: 256Mi }
 
   # Exposes the page outside the cluster. Anyone who can reach it can see the page and the metrics, but not handler

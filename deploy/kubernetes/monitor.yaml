@@ -106,7 +106,7 @@ spec:
               memory: 256Mi
             requests:
               cpu: 20m
-              memory: 64Mi
+              memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
