@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -98,6 +99,52 @@ func TestExitAtEnd_AcceptsCheckpointWithOnlyOffset(t *testing.T) {
 
 	require.NoError(t, n.start().finish())
 	require.Equal(t, map[eventID]bool{{"1", 0}: true, {"1", 1}: true, {"1", 2}: true}, n.printed)
+}
+
+func TestExitAtEnd_PassesExpiredEventsOfQuietPartition(t *testing.T) {
+	t.Parallel()
+	n := newNightly(t, hubsim.Options{Partitions: 2, Events: 1})
+	require.NoError(t, n.start().finish())
+
+	// Both partitions get events that expire before the next run. For one of them, those were the first.
+	n.hub.Append("0", 3)
+	n.hub.Expire("0", 4)
+	n.hub.Append("1", 3)
+	n.hub.Expire("1", 3)
+
+	late := n.start()
+	require.NoError(t, late.finish())
+	require.Equal(t, 2, strings.Count(late.log.String(), "events have expired"), "%s", &late.log)
+
+	// The loss is reported only once.
+	n.hub.Append("0", 1)
+	next := n.start()
+	require.NoError(t, next.finish())
+	require.NotContains(t, next.log.String(), "events have expired")
+	require.Equal(t, map[eventID]bool{{"0", 0}: true, {"0", 4}: true}, n.printed)
+}
+
+func TestExitAtEnd_StartsAtExpiredOffsetOfQuietPartition(t *testing.T) {
+	t.Parallel()
+	n := newNightly(t, hubsim.Options{Partitions: 1, Events: 3})
+	offset := n.ends()["0"].Offset()
+	n.hub.Append("0", 1)
+	n.hub.Expire("0", 4)
+
+	require.NoError(t, n.start("--from", "offset:"+offset).finish())
+}
+
+func TestExitAtEnd_CorrectsNumberThatIsStoredWithLastOffset(t *testing.T) {
+	t.Parallel()
+	n := newNightly(t, hubsim.Options{Partitions: 1, Events: 3})
+
+	// Another client knew only the offset.
+	checkpoint := fmt.Sprintf(`{"offset":%q,"sequence_number":0}`, n.ends()["0"].Offset())
+	_, err := n.etcd.Client(t).Put(t.Context(), "/tenure/v1/localhost/orders/nightly/checkpoint/0", checkpoint)
+	require.NoError(t, err)
+
+	require.NoError(t, n.start().finish())
+	require.Empty(t, n.printed)
 }
 
 func TestStartTime_InFutureHasNoLagAndSkipsEarlierEvents(t *testing.T) {
