@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/time/rate"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
@@ -181,6 +182,25 @@ func TestRunToEnd_FailsIfBrokerIsDownAtCall(t *testing.T) {
 		}}
 
 		require.ErrorIs(t, <-w.runToEnd(s, w.each(nil)), errBroken)
+	})
+}
+
+func TestRunToEnd_WaitsForThrottledBounds(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The broker answers one request a second, and is asked for the ends of both partitions concurrently.
+		limiter := rate.NewLimiter(1, 1)
+		memory := consumertest.NewStream[int64](group, 2)
+		s := stating{memory, func(s *consumer.Source) {
+			s.Bounds = func(ctx context.Context, id string) (consumer.Bounds, error) {
+				if !limiter.Allow() {
+					return consumer.Bounds{}, tenure.RetryAfter(time.Second, errBroken)
+				}
+
+				return memory.Source().Bounds(ctx, id)
+			}
+		}}
+
+		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
 	})
 }
 
