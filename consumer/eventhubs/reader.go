@@ -52,6 +52,8 @@ type reader struct {
 	start azeventhubs.StartPosition // of the next link
 	last  tenure.Position           // where reading resumes; zero if unknown
 
+	expiredAtStart int64 // events that resolveStartAtEnd has passed, for the first page
+
 	link        *link                            // nil until the next receive opens one
 	pending     []*azeventhubs.ReceivedEventData // received but not yet returned, because they follow a gap
 	compactedAt time.Time                        // when a gap was last found that expiry did not cause
@@ -72,7 +74,7 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 	reportsStart := r.state == startChanged
 	r.state = reading
 	if reportsStart {
-		return page{End: r.last}, nil
+		return page{End: r.last, Expired: r.expiredAtStart}, nil
 	}
 
 	next := r.nextPage(ctx)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -96,15 +97,12 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
 		r.state = startChanged
 	}
 
-	if !r.last.HasSequenceNumber() {
-		return r.resolveStartAtEnd(ctx)
-	}
-
-	return nil
+	return r.resolveStartAtEnd(ctx)
 }
 
 // resolveStartAtEnd makes the first page report the partition's last event, if the reader starts after that. Otherwise
-// a quiet partition would have no sequence number in its checkpoint, and all its old events would count as lag.
+// a quiet partition would have no sequence number in its checkpoint, and all its old events would count as lag. And
+// if the events after its checkpoint have all expired, it would stay behind until the next one arrives.
 func (r *reader) resolveStartAtEnd(ctx context.Context) error {
 	// Bounds has just cached the properties.
 	since := r.hubCheckedAt
@@ -131,6 +129,18 @@ func (r *reader) resolveStartAtEnd(ctx context.Context) error {
 		last = beforeRetained(properties)
 	}
 
+	if r.last.HasSequenceNumber() {
+		passed := last.SequenceNumber() - r.last.SequenceNumber()
+		if passed <= 0 {
+			return nil
+		}
+
+		// If another client has stored the last event's offset with a wrong number, nothing is lost.
+		if r.last.Offset() != properties.LastEnqueuedOffset {
+			r.expiredAtStart = passed
+		}
+	}
+
 	r.resumeAfter(last.WithGeneration(r.generation))
 	r.state = startChanged
 
@@ -145,6 +155,10 @@ func isAfterLastEvent(start azeventhubs.StartPosition, partition azeventhubs.Par
 		// Event Hubs compares milliseconds.
 		order := partition.LastEnqueuedOn.Compare(start.EnqueuedTime.Truncate(time.Millisecond))
 		return partition.IsEmpty || order < 0 || (order == 0 && !start.Inclusive)
+	case isSet(start.Earliest):
+		return partition.IsEmpty
+	case start.Offset != nil && partition.IsEmpty:
+		return !isLaterOffset(*start.Offset, partition.LastEnqueuedOffset)
 	case start.Inclusive:
 		return false
 	case start.Offset != nil:
@@ -155,6 +169,14 @@ func isAfterLastEvent(start azeventhubs.StartPosition, partition azeventhubs.Par
 	}
 
 	return false
+}
+
+// isLaterOffset reports whether a is known to follow b. With geo-replication, offsets are not numbers.
+func isLaterOffset(a, b string) bool {
+	first, firstErr := strconv.ParseInt(a, 10, 64)
+	second, secondErr := strconv.ParseInt(b, 10, 64)
+
+	return firstErr == nil && secondErr == nil && first > second
 }
 
 // resumeAfter sets the position after which the next link starts.
