@@ -41,7 +41,8 @@ const (
 //
 //   - [tenure.ErrInvalidArgument] for a stream without [Source].Bounds, a handler from package exactlyonce, and a
 //     partition without a checkpoint that starts at a time in the future.
-//   - The stream's error if it cannot list the partitions or their bounds at the call, which is not retried.
+//   - The stream's error if it cannot list the partitions or their bounds at the call. Only a [tenure.RetryAfter] from
+//     Bounds is retried.
 //   - A [TruncatedError] if a checkpoint is beyond the end at the call.
 //   - An error if a partition is recreated before the group has reached its end.
 //
@@ -196,12 +197,28 @@ func (p *partitionEnd) find(ctx context.Context, source *Source, stored driver.P
 	}
 
 	p.earlierGeneration = stored.Generation()
-	p.bounds, err = source.boundsOf(ctx, p.id)
+	p.bounds, err = source.boundsAfterThrottling(ctx, p.id)
 	if err != nil || p.bounds.isRecreatedSince(stored.Position) {
 		return err
 	}
 
 	return p.bounds.checkEnd(highestNumber(stored))
+}
+
+// boundsAfterThrottling repeats boundsOf while the broker asks for a delay. If our own concurrent calls exceed its rate
+// limit and we gave up, each run would fail in the same way.
+func (s *Source) boundsAfterThrottling(ctx context.Context, partition string) (Bounds, error) {
+	for {
+		bounds, err := s.boundsOf(ctx, partition)
+		_, delay := retry.ClassOf(err)
+		if delay == 0 {
+			return bounds, err
+		}
+
+		if retry.Sleep(ctx, delay) != nil {
+			return Bounds{}, errors.Join(context.Cause(ctx), err)
+		}
+	}
 }
 
 // read returns the checkpoints at one revision, by partition. A corrupt one proves nothing, and is omitted.
