@@ -54,6 +54,10 @@ const (
 // Events that expire before they are read are reported as usual, and do not make it fail. Partitions that are added
 // later are not awaited. With [StartInOpen], an idle partition must report its start, see [Page].End.
 //
+// It may wait for ctx if a partition loses its end during the run: if it is deleted or truncated, if it is recreated
+// while it is failing or paused, or if all its events expire while its reader waits. A stream without partitions is at
+// its end.
+//
 // Each process calls Bounds once for each partition, 32 at a time. It reads all checkpoints once a second, or
 // every 10 s for 10,000 partitions.
 func (c *Consumer) RunToEnd(ctx context.Context) error {
