@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"slices"
+	"testing"
 
 	"github.com/tenure-go/tenure/consumer"
 )
@@ -63,4 +64,14 @@ func (c toEnd) Run(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+func TestGenerator_RunsToEnd(t *testing.T) {
+	for seed := range uint64(200) {
+		if s := generate(seed); s.has("to end") {
+			return
+		}
+	}
+
+	t.Fatal("no scenario calls RunToEnd, so endsAreReached checks nothing")
 }
