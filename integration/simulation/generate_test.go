@@ -142,16 +142,16 @@ func (g *generator) aroundConsumer() {
 	data := []string{
 		"add", "unlist", "burst", "large", "slow key", "compact stream", "outage of broker", "throttle", "repeat",
 	}
-	if spec.Program.Bounds && !spec.Program.hasLedger() {
-		g.actions = append(g.actions, "to end")
-	}
-
 	if spec.Program.Bounds {
 		data = append(data, "recreate", "expire", "truncate", "truncate", "drop reader")
 	}
 
 	g.actions = slices.Concat(g.someFailures(), g.someChanges(), some(g, 3, data...),
 		maybe(g, 2, g.someEtcdFaults(3)), maybe(g, 4, g.someControls()), maybe(g, 2, some(g, 2, "reset", "retry", "skip")))
+
+	if spec.Program.Bounds && !spec.Program.hasLedger() {
+		g.actions = append(g.actions, "to end")
+	}
 
 	if spec.Input.Unnamed {
 		g.actions = append(g.actions, "upgrade", "upgrade")
