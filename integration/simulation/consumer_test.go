@@ -309,7 +309,8 @@ func (c *consumers) checkHistory() {
 // countExpired returns the number of expired events in the metrics of a consumer that has ended.
 func (m *member) countExpired() (expired float64) {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(m.runner.(*consumer.Consumer).Metrics()) //nolint:forcetypeassert // See newRunner.
+	measured := m.runner.(interface{ Metrics() prometheus.Collector }) //nolint:forcetypeassert // See newRunner.
+	registry.MustRegister(measured.Metrics())
 
 	families, err := registry.Gather()
 	require.NoError(m.process.w.t, err)
