@@ -24,6 +24,14 @@ type toEnd struct {
 	m *member
 }
 
+// stayingMembers returns the other live members. An operator cannot count on one that exits at the end.
+func (g *group) stayingMembers() []*member {
+	return filter(g.liveMembers(), func(m *member) bool {
+		_, exits := m.runner.(toEnd)
+		return !exits
+	})
+}
+
 // newToEnd is consumer.New for it.
 func (m *member) newToEnd(handler consumer.Handler[*event]) (toEnd, error) {
 	// The other rules have to know that the member leaves.

@@ -83,7 +83,7 @@ func (w *world) workAroundLastingFaults() {
 
 	// A broken machine keeps its share without a check, or if most machines are broken.
 	for _, g := range w.groups {
-		members := g.liveMembers()
+		members := g.stayingMembers()
 		broken := filter(members, (*member).isBroken)
 		if !g.hasOnlyMembers() || (w.options.Check && 2*len(broken) <= len(members)) {
 			continue
@@ -97,7 +97,7 @@ func (w *world) workAroundLastingFaults() {
 
 func (g *group) lacksRoom() bool {
 	room := 0
-	for _, m := range g.liveMembers() {
+	for _, m := range g.stayingMembers() {
 		switch {
 		case m.isBroken() || !m.listsAll():
 		case m.options.Capacity == 0 || g.spec.Kind == kindJob:
