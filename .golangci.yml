@@ -24,7 +24,7 @@ linters:
     - err113 # only conditions that callers act on get a sentinel
     - exhaustruct_v5 # the zero value is the default, in Options as in etcd's own configurations
     - goconst # equal strings are not always the same constant
-    - gomodguard_v2 # go.mod is short enough to review
+    - gomodguard_v2 # we keep no list of allowed or blocked modules
     - mnd # numbers are named where a name helps
     - paralleltest # tests that measure time or stop processes have to run alone
     - protogetter # etcd's messages are plain structs in its client's own examples; getters would hide a nil
