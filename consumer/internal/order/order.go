@@ -1,5 +1,5 @@
 // Package order checks the positions in a stream's pages. Package consumer enforces these rules, and package
-// balancertest uses them to test stream implementations.
+// consumertest uses them to test stream implementations.
 package order
 
 import (
