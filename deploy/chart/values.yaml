@@ -157,6 +157,7 @@ monitor:
 
   # Exposes the page outside the cluster. Anyone who can reach it can see the page and the metrics, but not handler
   # errors. The monitor serves plain HTTP and authenticates no client, so configure TLS and authentication here.
+  # This has not been tested with an ingress controller.
   ingress:
     enabled: false
     ingressClassName: ""
