@@ -35,6 +35,8 @@ const (
 // without joining the group. It waits for a partition that is failing or paused, so give ctx a deadline. If it stops
 // before the end, its error names the partitions that are behind, and wraps ctx's cause.
 //
+// Between its runs, the group looks like a dead fleet to the monitor. Give it a limit with "tenure group stuck-after".
+//
 // # Errors
 //
 // Besides those of Run:
@@ -52,7 +54,10 @@ const (
 // next flush. So a Loop must also flush on a timer. If it starts after a snapshot, the checkpoint still decides.
 //
 // Events that expire before they are read are reported as usual, and do not make it fail. Partitions that are added
-// later are not awaited. With [StartInOpen], an idle partition must report its start, see [Page].End.
+// later are not awaited.
+//
+// If [Bounds].Latest is not an event that the stream delivers, the reader must report it in [Page].End, or the
+// checkpoint never gets there. With [StartInOpen], an idle partition must report its start in the same way.
 //
 // It may wait for ctx if a partition loses its end during the run: if it is deleted or truncated, if it is recreated
 // while it is failing or paused, or if all its events expire while its reader waits. A stream without partitions is at
@@ -136,6 +141,7 @@ type streamEnd struct {
 
 	partitions []partitionEnd
 	behind     []string // at the latest read
+	example    string   // where the first of those is
 }
 
 // partitionEnd is the same for one partition.
@@ -293,10 +299,19 @@ func (e *streamEnd) compare(stored map[string]driver.Progress) {
 
 	for i := range e.partitions {
 		p := &e.partitions[i]
-		if left, isReached := p.compare(stored[p.id].Position); !isReached {
-			events += left
-			e.behind = append(e.behind, p.id)
+		at := stored[p.id].Position
+
+		left, isReached := p.compare(at)
+		if isReached {
+			continue
 		}
+
+		if len(e.behind) == 0 {
+			e.example = p.describe(at)
+		}
+
+		events += left
+		e.behind = append(e.behind, p.id)
 	}
 
 	if e.onRemaining != nil {
@@ -328,6 +343,16 @@ func (p *partitionEnd) compare(at tenure.Position) (left int64, isReached bool) 
 	return latest - max(earliest, at.SequenceNumber()), at.SequenceNumber() >= latest
 }
 
+// describe compares a checkpoint with the end. It omits offsets, which may be confidential.
+func (p *partitionEnd) describe(at tenure.Position) string {
+	if !at.HasSequenceNumber() {
+		return fmt.Sprintf("%.128q has stored no sequence number", p.id)
+	}
+
+	end := p.bounds.Latest.SequenceNumber()
+	return fmt.Sprintf("%.128q is at sequence number %d of %d", p.id, at.SequenceNumber(), end)
+}
+
 // describeBehind names the first ten partitions that are behind.
 func (e *streamEnd) describeBehind() string {
 	const most = 10
@@ -338,5 +363,5 @@ func (e *streamEnd) describeBehind() string {
 		text += " and others"
 	}
 
-	return text
+	return fmt.Sprintf("%s (%s)", text, e.example)
 }

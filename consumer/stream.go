@@ -41,7 +41,7 @@ type Event[T any] struct {
 
 	// Attempt is the number of this attempt, starting at 1. The consumer sets it. Only the failures that count toward
 	// [Options].SkipAfter raise it, and it exceeds that if the skip is refused. It is above 1 only
-	// in a call with one event. Without SkipAfter, or beyond it, a move may lower it.
+	// in a call with one event. Without SkipAfter, or beyond it, a move may lower it. In a [Loop], it is always 1.
 	Attempt int
 
 	// Size is the approximate size of Value in memory, in bytes, see [Options].BufferBytes. Defaults to 1 KiB.

@@ -39,8 +39,9 @@ func (a *app) consumeToEnd(ctx context.Context, f consumeFlags) error {
 	case errors.Is(err, tenure.ErrInvalidArgument):
 		return problem.Misuse(err.Error(), "Use an earlier --from, or omit --exit-at-end.")
 	case isTruncated:
-		return &problem.Error{What: "the stream has gone back", Err: err,
-			Do: advice.Text(`Follow "When a stream goes back" in docs/positions.md, and run the command again.`)}
+		return &problem.Error{What: err.Error(),
+			Do: advice.Text(`Run "tenure checkpoint truncate" for that partition, with --after and the last event that ` +
+				`has survived, or -1 if none has. Then run this command again.`)}
 	}
 
 	return err

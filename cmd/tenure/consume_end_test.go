@@ -29,7 +29,11 @@ func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
 
 	// Another file with as many lines is not at its end.
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "a"), []byte("uno\ndos\n"), 0o600))
-	f.consumeFiles(dir, "--exit-at-end").requireExit(exitFailure, "was replaced", "When a stream goes back")
+	f.consumeFiles(dir, "--exit-at-end").requireExit(exitFailure, "was replaced", "tenure checkpoint truncate")
+
+	// The operator follows the advice.
+	f.operate("checkpoint truncate orders/billing a --after -1 --yes").require(t, exitOK)
+	prints("uno", "dos")
 }
 
 func TestConsumeToEnd_FailsIfStoppedEarlier(t *testing.T) {
@@ -44,7 +48,8 @@ func TestConsumeToEnd_FailsIfStoppedEarlier(t *testing.T) {
 	r := f.consumeFiles(dir, "--exit-at-end")
 	r.logged("joined the group", 1)
 	r.signal(syscall.SIGTERM)
-	r.requireExit(exitBySignal+int(syscall.SIGINT), `partitions are behind: ["a"]`, "Run the same command again")
+	r.requireExit(exitBySignal+int(syscall.SIGINT), `partitions are behind: ["a"] ("a" is at sequence number -1 of 0)`,
+		"Run the same command again")
 }
 
 func TestEndProgress_ReportsOnlyChanges(t *testing.T) {

@@ -17,8 +17,8 @@ const stuckAfterHelp = `Set how long a partition of the group may have work, but
 monitor, "tenure top" and the alerts follow the limit immediately. The group need not exist yet.
 LIMIT is one of:
 
-  a duration  such as 26h for a nightly consumer. For a client that checkpoints by count, use more
-              than its longest time between two checkpoints
+  a duration  of at least 1m, such as 26h for a nightly consumer. For a client that checkpoints by
+              count, use more than its longest time between two checkpoints
   never       for a one-off reader. It then does not page if it loses events either
   default     the monitor's --stuck-after, which is 5m unless you have changed it
 

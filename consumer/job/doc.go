@@ -18,9 +18,9 @@ needs a new group each time, for example with the date in its name. Run returns 
 that must happen only once in a second job with a single part.
 
 A job that works through an inbox keeps one group instead, and gives each version of a file its own part ID, such as
-"orders.csv@2026-05-01T12:00:00Z". Each Job.Run then handles what is new, and with Options.RetryFailed what has failed.
-A part stays in the job after its file is replaced or deleted, so the handler must return nil if that version no longer
-exists.
+"orders.csv@2026-05-01T12:00:00Z". Each Job.Run then handles what is new, and reports the parts that have failed, even
+in earlier runs. A part stays in the job after its file is replaced or deleted, so the handler must return nil if that
+version no longer exists.
 
 # Shutdowns and crashes
 

@@ -140,7 +140,7 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 
 	j.ended = true
 	if len(found.failed) > 0 {
-		j.result = fmt.Errorf(`%w; to retry them, set Options.RetryFailed or use "tenure partition retry"`,
+		j.result = fmt.Errorf(`%w; to retry them, run again with Options.RetryFailed or use "tenure partition retry"`,
 			&Error{Parts: len(found.parts), Failed: found.failed})
 
 		return true, nil

@@ -37,7 +37,7 @@ func TestFailedPart_IsReportedAndRetriedByNextRun(t *testing.T) {
 		}
 		for _, p := range []*process{f.start("a", do("a"), maxAttempts(2)), f.start("b", do("b"), maxAttempts(2))} {
 			require.Equal(t, map[string]string{"3": "broken"}, p.failed())
-			require.ErrorContains(t, p.err, "1 of 5 parts have failed: 3 (broken); to retry them, set Options.RetryFailed")
+			require.ErrorContains(t, p.err, "1 of 5 parts have failed: 3 (broken); to retry them, run again with")
 			require.ErrorIs(t, p.Ready(), p.err)
 			require.NotContains(t, p.Ready().Error(), "broken", "probes are often public")
 			require.NoError(t, p.Alive(t.Context()))
