@@ -38,6 +38,7 @@ var (
 	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "events from the oldest one that was not acknowledged"}
 	limitLoopDelay   = limit{"delay of a Loop", "consumer/loop.go", "A move ends either wait"}
 	limitSuspect     = limit{"Loop after a Nack", "docs/go.md", "Once those are acknowledged, it gets 50 to 99"}
+	limitCount       = limit{"CheckpointCount", "consumer/options.go", "may process beyond its stored checkpoint"}
 	limitTakenBack   = limit{"taken back", "docs/exactly-once.md", "changes or takes back a `--reapply`"}
 	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
 	limitRewind      = limit{"rewind", "docs/exactly-once.md", "reapplies them before any later event"}
