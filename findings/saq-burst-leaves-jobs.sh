@@ -34,7 +34,7 @@ async def nightly_run(concurrency):
     async def send_invoice(ctx, order):
         sent.append(order)
 
-    # Sweep now, so that the worker skips its initial sweep, which would race with its first dequeue.
+    # Sweep now, so that the worker skips its initial sweep, which is not under test.
     await queue.sweep(lock=60)
 
     await queue.enqueue("find_orders")

@@ -129,8 +129,7 @@ func try(message []byte) error {
 
 // decode runs the SDK's decoder, and returns its panic as an error.
 func decode(message []byte) (decoded amqp.Message, rejection error) {
-	// If a few bytes declare billions of elements, the decoder would allocate them, and running out of memory cannot be
-	// recovered from. So the sizes are checked first.
+	// A malformed message can make the decoder run out of memory, which cannot be recovered from. So it is checked first.
 	for left := message; len(left) > 0; {
 		_, _, value, rest := section(left)
 		if !isComplete(value, 0) {
