@@ -162,14 +162,18 @@ func TestRunToEnd_AtEndDoesNotJoin(t *testing.T) {
 
 func TestRunToEnd_FailsIfStreamIsRecreated(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		s := newTopic("a", 0, 9999)
-		result := w.runToEnd(s, w.each(takes(10*time.Millisecond)))
+		// The stream is recreated right after its end was found. The new generation is longer, so its checkpoint would
+		// pass the old end.
+		topic := newTopic("a", 0, 9)
+		s := stating{topic, func(s *consumer.Source) {
+			s.Bounds = func(ctx context.Context, id string) (consumer.Bounds, error) {
+				defer topic.set("b", 0, 19)
 
-		// The new generation is longer, so its checkpoint would pass the old end.
-		w.awaitHandled(10)
-		s.set("b", 0, 19_999)
+				return topic.bounds(ctx, id)
+			}
+		}}
 
-		err := <-result
+		err := <-w.runToEnd(s, w.each(nil))
 		require.ErrorContains(t, err, "was recreated")
 		require.NotErrorIs(t, err, context.DeadlineExceeded)
 	})

@@ -32,7 +32,7 @@ func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
 	f.consumeFiles(dir, "--exit-at-end").requireExit(exitFailure, "was replaced", "tenure checkpoint truncate")
 
 	// The operator follows the advice.
-	f.operate("checkpoint truncate orders/billing a --after -1 --yes").require(t, exitOK)
+	f.operate("checkpoint truncate orders/billing a --after -1").require(t, exitOK)
 	prints("uno", "dos")
 }
 

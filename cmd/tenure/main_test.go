@@ -135,6 +135,7 @@ func TestHelp_ExamplesAreValid(t *testing.T) {
 	require.Greater(t, len(examples), 50)
 	for _, example := range examples {
 		example, _, _ = strings.Cut(example, " | ")
+		example, _, _ = strings.Cut(example, " >")
 		command, arguments, err := root().Find(strings.Fields(example))
 		require.NoError(t, err, example)
 		require.NoError(t, command.ParseFlags(arguments), example)

@@ -24,8 +24,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"Ownership.Address",
 		// No page needs these.
 		"Failure.Replaces", "MemberRecord.Lock", "MemberRecord.Replaced", "MemberRecord.Process",
-		"PlannerRecord.Lock", "CheckpointState.Ledger", "CheckpointState.Forget", "CheckpointState.Reset",
-		"CheckpointState.Skips",
+		"PlannerRecord.Lock", "CheckpointState.Ledger", "CheckpointState.Forget", "CheckpointState.Skips",
 		"CheckpointState.Blocked",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
 		"Assignment.HasNonMembers", "Assignment.Finished", "Assignment.Drained",
