@@ -57,6 +57,31 @@ func TestPublishLags_WithdrawsFiguresWhileLagHangs(t *testing.T) {
 	})
 }
 
+// Some clients take no context, and have a timeout of their own. While their broker is down, the calls for all
+// partitions take longer than an interval together, although none of them hangs.
+func TestPublishLags_CallsThatFailSlowlyAreNotHung(t *testing.T) {
+	simulate(t, 64, func(t *testing.T, f *fleet) {
+		const timeout = 7 * time.Second
+
+		a := f.start("a", idleHandler, func(o *Options) {
+			o.Lag = func(context.Context, string, tenure.Position) (int64, error) {
+				<-time.After(timeout)
+				return 0, context.DeadlineExceeded
+			}
+		})
+		before := f.awaitBalanced(1)
+
+		<-time.After(5 * time.Minute)
+		after := f.mirror.Snapshot()
+
+		// The member does not wait for its last calls.
+		a.leave()
+		<-time.After(timeout)
+
+		require.Equal(t, before.Revision, after.Revision, "no partition is reported as slow")
+	})
+}
+
 // A figure counts only for the ownership under which it was measured.
 func TestPublishLags_FigureEndsWithItsOwnership(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
