@@ -44,10 +44,12 @@ func (f *runFlags) checkCount(ctx context.Context, store *etcdstore.Store) error
 		return nil
 	}
 
+	// count is only a guess. The job may have begun as a trial with --partition-ids, or have lost its last part.
 	return problem.Misuse(
-		fmt.Sprintf("--partitions is %d, but the job %v was started with %d", f.partitions, f.group, count),
-		fmt.Sprintf("Workers that divide their work by that number would omit some of it. Continue with --partitions %d, "+
-			"or start over in another --group. If each part keeps its meaning, list them with --partition-ids.", count))
+		fmt.Sprintf("--partitions is %d, but the highest part of the job %v is %d", f.partitions, f.group, count-1),
+		fmt.Sprintf("Workers that divide their work by --partitions omit some of it if that changes. "+
+			"Continue with --partitions %d if the job was started with that, or start over in another --group. "+
+			`If each part keeps its meaning, use --partition-ids "$(seq -s, 0 %d)".`, count, f.partitions-1))
 }
 
 // countOf returns the value of --partitions that has produced a job's parts, or 0 if they have other names. An operator

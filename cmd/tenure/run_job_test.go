@@ -223,6 +223,16 @@ func TestRunJob_RefusesOtherNumberOfPartitions(t *testing.T) {
 	require.Equal(t, []string{"0", "1", "2"}, f.paid())
 }
 
+// The job's parts do not tell how it was started. If the error stated that as a fact, the user would run only 6 of 8.
+func TestRunJob_RefusalAfterTrialListsAllParts(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 8)
+	require.NoError(t, f.start("run", "--group", "orders/billing", "--endpoints", f.endpoints, "--on-exit", "finish",
+		"--partition-ids", "5", "--", "true").ended())
+
+	f.runJob("true").requireExit(exitUsage, "highest part", "if the job was started", `"$(seq -s, 0 7)"`)
+}
+
 func TestRunJob_WithoutProgressAcceptsMorePartitions(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
