@@ -153,8 +153,8 @@ func (o *ownership[T]) startWithoutCheckpoint(start Start, bounds Bounds) tenure
 	return at
 }
 
-// logStart reports the first partition that starts without a checkpoint, and the first that thereby passes over events.
-// If a deploy has changed the group's name by accident, nothing else shows that.
+// logStart reports the first partition that starts without a checkpoint, and the first that may thereby pass over
+// events. If a deploy has changed the group's name by accident, nothing else shows that.
 func (o *ownership[T]) logStart(where string, passesEvents bool) {
 	start := zap.String("start", where)
 	if !passesEvents {
@@ -163,7 +163,7 @@ func (o *ownership[T]) logStart(where string, passesEvents bool) {
 	}
 
 	o.consumer.loggedPassing.Do(func() {
-		o.log.Warn("group has no checkpoint, passing over the events before its start", start,
+		o.log.Warn("group has no checkpoint, passing over any events before its start", start,
 			zap.String("remedy", `if it had another name or host name before, see "Rename a group" in docs/operations.md`))
 	})
 }
