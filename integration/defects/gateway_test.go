@@ -60,7 +60,7 @@ func gateway() []Defect {
 			edit(serve, "blob_client.go", `time.Now().Add(c.process.keeper.TTL())`, `time.Now()`),
 		}, Finder{serve, "TestGateway_SurvivesOutage"}},
 		{"The claim that reopens a partition keeps its etag", []build.Edit{
-			edit(store, "checkpointstore_ownership.go", ` && isValid && !own.isOverdue()`, ` && isValid`),
+			edit(store, "checkpointstore_ownership.go", `return wasGranted && !o.isOverdue()`, `return wasGranted`),
 		}, Finder{serve, "TestRenewal_OfExpiredOwnershipWinsOnce"}},
 		{"A member's excess is listed as expired", []build.Edit{
 			edit(serve, "listing.go", `excess > 0 && isOfProcessor(o) {`, `excess > 0 {`),

@@ -37,7 +37,7 @@ func starts() []Defect {
 			edit(recorder, "record.go", `where $5 and id =`, `where ($5 or true) and id =`),
 		}, Finder{recorder, "TestGeneration_RestoreFromBeforeRecreationIsNotAdopted"}},
 		{"Start: two versions create a record each", []build.Edit{
-			edit(recorder, "record.go", `pg_advisory_xact_lock($1) alone`, `pg_advisory_xact_lock_shared($1) alone`),
+			edit(recorder, "record.go", `pg_advisory_xact_lock($5) alone`, `pg_advisory_xact_lock_shared($5) alone`),
 		}, Finder{recorder, "TestResume_ConcurrentVersionsShareOneRecord"}},
 		{"Start: a former owner repeats a request to forget", []build.Edit{
 			edit(recorder, "forget.go", `err != nil || !isNew {`, `err != nil {`),
