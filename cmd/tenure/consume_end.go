@@ -40,8 +40,8 @@ func (a *app) consumeToEnd(ctx context.Context, f consumeFlags) error {
 		return problem.Misuse(err.Error(), "Use an earlier --from, or omit --exit-at-end.")
 	case isTruncated:
 		return &problem.Error{What: err.Error(),
-			Do: advice.Text(`Run "tenure checkpoint truncate" for that partition, with --after and the last event that ` +
-				`has survived, or -1 if none has. Then run this command again.`)}
+			Do: advice.Help("Truncate that partition's checkpoint, and run the command again. See:",
+				"tenure checkpoint truncate")}
 	}
 
 	return err

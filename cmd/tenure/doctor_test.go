@@ -114,7 +114,7 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 		"note: partition 4 is paused by ann@laptop 1d05h ago: poisoned event",
 		"note: partition 1 is pinned to pod-2: it has the cache",
 		"warning: partition 2 is moving from pod-10 to pod-2, and not released yet\n",
-		"To move it immediately:\n  tenure partition release local/orders/billing 2 --force\n",
+		"since the last checkpoint:\n  tenure partition release local/orders/billing 2 --force\n",
 		"note: partition 5 is finished\n",
 		"warning: partition 0 is quiet: it has no events, or its handler hangs\n",
 		"problem: no member is the planner\n",
