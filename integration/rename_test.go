@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -179,14 +178,7 @@ func newRenaming(t *testing.T) *renaming {
 	r.pool.SetMaxIdleConns(4)
 	r.shell(`psql "$DATABASE_URL" --command "create table effects (event bigint)"`)
 
-	page, err := os.ReadFile("../docs/operations.md")
-	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## Rename a group\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		r.commands = append(r.commands, block[1])
-	}
+	r.commands = documentedCommands(t, "operations.md", "Rename a group")
 	require.Len(t, r.commands, 3)
 
 	return r

@@ -142,17 +142,26 @@ func readRestoreProcedure(t *testing.T, etcd *etcdtest.Processes) *restoreProced
 		p.tools = filepath.Dir(tool)
 	}
 
-	page, err := os.ReadFile("../docs/etcd.md")
-	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## etcd was lost and restored\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		p.steps = append(p.steps, block[1])
-	}
+	p.steps = documentedCommands(t, "etcd.md", "etcd was lost and restored")
 	require.Len(t, p.steps, 4)
 
 	return p
+}
+
+// documentedCommands returns the shell blocks in a section of a page in docs/.
+func documentedCommands(t *testing.T, name, heading string) (blocks []string) {
+	t.Helper()
+	page, err := os.ReadFile(filepath.Join("..", "docs", name))
+	require.NoError(t, err)
+
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
+		blocks = append(blocks, block[1])
+	}
+
+	return blocks
 }
 
 func (p *restoreProcedure) saveSnapshot() {
