@@ -36,3 +36,18 @@ func TestMeasure_ReplacesPublishedLag(t *testing.T) {
 	require.Equal(t, Quiet, measured.Partitions[0].State)
 	require.Equal(t, int64(7), measured.Lag)
 }
+
+func TestWithUnread_AddsOnlyUnrecordedPartitionsWithEvents(t *testing.T) {
+	// A fleet has stopped with a backlog in partition 0. Its hub has gained two partitions, of which one has events.
+	s := &groups.Snapshot{Checkpoints: map[string]tenure.Checkpoint{"0": {Position: tenure.At(4)}}}
+	lags := map[string]*int64{"0": new(int64(3)), "1": new(int64(0)), "2": new(int64(5))}
+
+	all := newUnmeasured(s).withUnread(lags).Partitions
+	require.Len(t, all, 2)
+	require.False(t, all[0].isUnread)
+	require.Equal(t, "2", all[1].ID)
+	require.True(t, all[1].isUnread)
+
+	// The monitor shares the lags with its metrics, so they must stay as they are.
+	require.Len(t, lags, 3)
+}
