@@ -184,10 +184,11 @@ func TestPoll_PausesIfPageEndsBeyondBounds(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// The source fails right after it has returned the events 0 to 19.
 		s := newTopic("g", 0, 19)
-		w.start(consumer.Poll(s.Source(), time.Second, func(ctx context.Context, id string, at tenure.Position) (page, error) {
+		fetch := func(ctx context.Context, id string, at tenure.Position) (page, error) {
 			defer s.isDown.Store(true)
 			return s.fetch(ctx, id, at)
-		}), w.each(nil), options{})
+		}
+		w.start(consumer.Poll(s.Source(), time.Second, fetch), w.each(nil), options{})
 		pass(5 * time.Second)
 
 		// It comes back from a replica that ends at 14. If the page were handled, the next five events would be lost.

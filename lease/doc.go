@@ -32,8 +32,8 @@ campaigns again after an outage or a lost lock:
 		// writeReports has failed, or the configuration is wrong. A shutdown is not an error.
 	}
 
-[Holder] returns the name of the current holder or leader. Lead can share its key with etcd's concurrency.Election, whose
-Leader method then returns Tenure's record as JSON. So move the followers to Holder first.
+[Holder] returns the name of the current holder or leader. Lead can share its key with etcd's concurrency.Election,
+whose Leader method then returns Tenure's record as JSON. So move the followers to Holder first.
 
 A process can be paused at any point of the function, and continue after another one has acquired the lock. If that
 could do harm, protect each write with [Lock.Fence] in etcd, or with [Lock.FencingToken] in another system.
