@@ -15,8 +15,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
-// benchBatches compares concurrent batches with those of commit 52c1acbd. As in benchOutages, the cases run in virtual
-// time, and the baselines are constants.
+// benchBatches compares concurrent batches with what the destination allows, in virtual time.
 func benchBatches(t *testing.T, m mode) figures {
 	remote := destination{perCall: 30 * time.Millisecond, perEvent: 200 * time.Microsecond}
 	proportional := destination{perEvent: 10 * time.Millisecond}
@@ -26,10 +25,11 @@ func benchBatches(t *testing.T, m mode) figures {
 		remote.receiving(traffic{partitions: 1, keys: 20, perSecond: 2000}),
 		proportional.receiving(traffic{partitions: 1, keys: 100, perSecond: 1200}))
 
+	// 16 calls of 100 events take 50 ms, and no event is faster than a call that has only it.
 	return figures{
-		"backlog":      moreIsBetter(s[0][rate], []float64{10_607}),
-		"steady":       lessIsBetter(s[1][latency], []float64{452}),
-		"proportional": lessIsBetter(s[2][latency], []float64{15.6}),
+		"backlog":      moreIsBetter(s[0][rate], []float64{32_000}),
+		"steady":       lessIsBetter(s[1][latency], []float64{30.2}),
+		"proportional": lessIsBetter(s[2][latency], []float64{10}),
 	}
 }
 

@@ -15,16 +15,16 @@ import (
 
 const megabytesPerHour = "MB per hour" // of keys and values
 
-// benchCheckpoints compares what consumers write to etcd with commit 52c1acbd. As in benchOutages, the cases run in
-// virtual time, and the baselines are constants. Each has millions of events, and varies little, so it runs once.
+// benchCheckpoints measures what consumers write to etcd, in virtual time. Each case has millions of events, and varies
+// little, so it runs once.
 func benchCheckpoints(t *testing.T, m mode) figures {
 	failsFor := pick(m, 15*time.Minute, time.Minute)
 	s := interleave(t, 1, writesOfFleet(pick(m, 1000, 100)), writesBehindFailingKey(failsFor))
 
 	return figures{
-		"fleet":        lessIsBetter(s[0][etcdWrites], []float64{102}),
-		"fleet, bytes": lessIsBetter(s[0][megabytesPerHour], []float64{145}),
-		"failing key":  lessIsBetter(s[1][megabytesPerHour], []float64{252}),
+		"fleet":        alone(s[0][etcdWrites]...),
+		"fleet, bytes": alone(s[0][megabytesPerHour]...),
+		"failing key":  alone(s[1][megabytesPerHour]...),
 	}
 }
 

@@ -32,8 +32,7 @@ const (
 
 var errDown = errors.New("connection refused")
 
-// benchOutages compares recovery with that of commit 52c1acbd. The cases run in virtual time, so their results do not
-// depend on the machine, and the baselines are constants: the medians of the same cases at that commit.
+// benchOutages measures recoveries. The cases run in virtual time, so their results do not depend on the machine.
 func benchOutages(t *testing.T, m mode) figures {
 	var short []time.Duration
 	for length := time.Minute; length < 2*time.Minute; length += 10 * time.Second {
@@ -42,32 +41,19 @@ func benchOutages(t *testing.T, m mode) figures {
 	long := pick(m, 15*time.Minute, time.Minute)
 
 	all := make(figures)
-	for name, c := range map[string]struct {
-		outage outage
-		before measures
-	}{
-		"handler": {
-			outage{concurrency: 1, handlerErr: errDown},
-			measures{duration: 28.5, failedCalls: 1.33, etcdWrites: 0.063},
-		},
-		"5 keys": {
-			outage{concurrency: 16, handlerErr: tenure.Transient(errDown)},
-			measures{duration: 32.4, failedCalls: 6.67, etcdWrites: 0.063},
-		},
-		"broker": {
-			outage{concurrency: 1, fetchErr: tenure.Transient(errDown)},
-			measures{duration: 43.9, failedCalls: 8.22, etcdWrites: 0.43},
-		},
+	for name, o := range map[string]outage{
+		"handler": {concurrency: 1, handlerErr: errDown},
+		"5 keys":  {concurrency: 16, handlerErr: tenure.Transient(errDown)},
+		"broker":  {concurrency: 1, fetchErr: tenure.Transient(errDown)},
 	} {
-		s := interleave(t, m.longRounds(), c.outage.lasting(short...), c.outage.lasting(long))
-		all[name] = lessIsBetter(s[0][duration], []float64{c.before[duration]})
-		all[name+", calls"] = lessIsBetter(s[1][failedCalls], []float64{c.before[failedCalls]})
-		all[name+", etcd"] = lessIsBetter(s[1][etcdWrites], []float64{c.before[etcdWrites]})
+		s := interleave(t, m.longRounds(), o.lasting(short...), o.lasting(long))
+		all[name] = alone(s[0][duration]...)
+		all[name+", calls"] = alone(s[1][failedCalls]...)
+		all[name+", etcd"] = alone(s[1][etcdWrites]...)
 	}
 
-	before := []float64{2000}
 	s := interleave(t, m.longRounds(), inVirtualTime(requestsAfterOutage))
-	all["batches"] = lessIsBetter(s[0][requests], before)
+	all["batches"] = alone(s[0][requests]...)
 	return all
 }
 

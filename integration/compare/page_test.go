@@ -91,7 +91,14 @@ func (r results) render() (string, error) {
 		return strings.Join(row, " | "), nil
 	}
 
-	functions := template.FuncMap{"cells": cells, "across": across}
+	// cell returns only Tenure's cell.
+	cell := func(caseName, name, unit string) (string, error) {
+		all, err := cells(caseName, name, unit)
+		ours, _, _ := strings.Cut(all, " | ")
+		return ours, err
+	}
+
+	functions := template.FuncMap{"cell": cell, "cells": cells, "across": across}
 	layout, err := template.New(pageTemplate).Funcs(functions).ParseFiles(pageTemplate)
 	if err != nil {
 		return "", err

@@ -14,15 +14,15 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
-// benchPipeline compares the rate into a destination that acknowledges later with that of commit 52c1acbd. The cases
-// run in virtual time, so the baselines are constants: the medians of the same cases at that commit. Its handler was
-// consumer.Into, with a sink whose Write queued an event, and whose Flush waited for the last acknowledgement.
+// benchPipeline compares the rate into a destination that acknowledges later with its limit, in virtual time.
 func benchPipeline(t *testing.T, m mode) figures {
+	limit := []float64{16_000}
+
 	s := interleave(t, m.longRounds(), backlogIntoPipeline(1), backlogIntoPipeline(2), backlogIntoPipeline(4))
 	return figures{
-		"1 partition":  moreIsBetter(s[0][rate], []float64{300}),
-		"2 partitions": moreIsBetter(s[1][rate], []float64{930}),
-		"4 partitions": moreIsBetter(s[2][rate], []float64{15_680}),
+		"1 partition":  moreIsBetter(s[0][rate], limit),
+		"2 partitions": moreIsBetter(s[1][rate], limit),
+		"4 partitions": moreIsBetter(s[2][rate], limit),
 	}
 }
 
