@@ -34,6 +34,8 @@ var (
 	limitTurns       = limit{"turns of retries", "docs/go.md", "keys share one retry per `RetryDelay`"}
 	limitPartCrash   = limit{"attempts of a crash", "docs/go.md", "a crash costs each running part an attempt"}
 	limitNewcomers   = limit{"newcomers", "balancer/options.go", "how long the planner waits after the latest join"}
+	limitOnEvent     = limit{"abandoned OnEvent", "balancer/member.go", "and so is a call of OnEvent"}
+	limitNewReader   = limit{"new reader", "docs/positions.md", "compares its position with the stream's bounds before"}
 	limitRestart     = limit{"restart", "consumer/stream.go", "from its checkpoint with a backoff of up to a minute"}
 	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "events from the oldest one that was not acknowledged"}
 	limitLoopDelay   = limit{"delay of a Loop", "consumer/loop.go", "A move ends either wait"}

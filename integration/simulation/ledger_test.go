@@ -353,6 +353,11 @@ func (c *connection) verify() error {
 	} else {
 		c.changed = driver.ErrLedgerChanged
 		c.log.ledgerChangedAt = c.process.w.now()
+
+		// The owner starts over at its checkpoint, and forgets the later events that it was given.
+		if owner := c.log.p.owner; c.process.w.excuses(limitNewReader, owner != nil && owner.process == c.process) {
+			c.log.currentRun().highestCalled = -1
+		}
 	}
 
 	return c.changed

@@ -181,7 +181,7 @@ func (w *world) outage(s step) {
 	}
 
 	s.For = min(s.For, 150*second)
-	for machine := range maxMachines {
+	for machine := range w.machines {
 		f := w.newFault(s)
 		f.machine = machine
 		f.from += w.upTo(skew)
