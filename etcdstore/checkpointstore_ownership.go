@@ -130,6 +130,8 @@ func (cs *CheckpointStore) listOwnership(
 	}
 
 	kvs := response.Responses[0].GetResponseRange().GetKvs()
+	cs.store.markTaken(kvs)
+
 	listed = make([]tenure.Ownership, 0, len(kvs))
 	for _, kv := range kvs {
 		id, err := record.UnescapeSegment(string(kv.Key[len(prefix):]))

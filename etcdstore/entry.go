@@ -32,6 +32,8 @@ type entry struct {
 	revision int64       // the record's ModRevision or, without a claim, the revision at which it was last seen
 	term     *lease.Term // the term whose lease the record is attached to
 
+	takenAt int64 // the ModRevision of another store's record that a listing has shown, or 0
+
 	requests int // requests in flight that may change the record; audits skip it while there are any
 
 	// late is the term under which a delayed copy of a claim may still be applied after the caller has stopped waiting.
@@ -50,6 +52,7 @@ func (e *entry) replace(claim *Claim, revision int64, term *lease.Term) {
 	e.claim = claim
 	e.revision = revision
 	e.term = term
+	e.takenAt = 0
 }
 
 // mustStay reports whether the store must keep the record for its owner. e may be nil.
@@ -159,6 +162,24 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	known.claim = nil
 	known.revision = at
 	s.forget(key)
+}
+
+// markTaken records which of the store's partitions a listing shows in other hands. A Processor closes those readers.
+// If the lease expired before an audit has noticed too, the store would reclaim what its caller has given up.
+//
+// The claims do not end yet, because a listing lacks the checkpoints that tell why they were lost.
+func (s *Store) markTaken(listed []*mvccpb.KeyValue) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, kv := range listed {
+		known := s.entries[string(kv.Key)]
+		isReplaced := known.mustStay() && kv.ModRevision > known.revision
+
+		if isReplaced && !s.isOwn(kv) {
+			known.takenAt = kv.ModRevision
+		}
+	}
 }
 
 // errRenewed ends a Processor's claim whose renewal the store has found in etcd, without a response to it.

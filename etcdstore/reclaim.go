@@ -114,7 +114,8 @@ func (s *Store) newReclaims(term *lease.Term) []*attempt {
 
 	var attempts []*attempt
 	for key, known := range s.entries {
-		if known.mustStay() && known.term != term {
+		isOwned := known.mustStay() && known.takenAt <= known.revision
+		if isOwned && known.term != term {
 			attempts = append(attempts, &attempt{
 				wanted:        known.claim.record,
 				key:           key,
