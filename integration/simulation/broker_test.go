@@ -337,6 +337,11 @@ func (l *eventLog) reached() int64 {
 		return -1
 	}
 
+	// With a new ledger, the owner starts over at its checkpoint, and forgets the later events that it was given.
+	if l.world().excuses(limitNewReader, l.ledgerChangedAt > l.ledgerOpenedAt) {
+		return l.checkpoint.Position.SequenceNumber()
+	}
+
 	return max(l.checkpoint.Position.SequenceNumber(), l.currentRun().highestCalled)
 }
 

@@ -228,6 +228,7 @@ func (m *member) openLedger(ctx context.Context, p *consumer.Partition) (driver.
 
 	l := m.group.partition(p.ID).log
 	l.ledgerOpenedAt = w.now()
+	l.runOf(p.FencingToken).highestCalled = -1
 	if m.program.Bounds {
 		l.startAfter(m, p.FencingToken, l.runOf(p.FencingToken).latest)
 	}
@@ -353,11 +354,6 @@ func (c *connection) verify() error {
 	} else {
 		c.changed = driver.ErrLedgerChanged
 		c.log.ledgerChangedAt = c.process.w.now()
-
-		// The owner starts over at its checkpoint, and forgets the later events that it was given.
-		if owner := c.log.p.owner; c.process.w.excuses(limitNewReader, owner != nil && owner.process == c.process) {
-			c.log.currentRun().highestCalled = -1
-		}
 	}
 
 	return c.changed
