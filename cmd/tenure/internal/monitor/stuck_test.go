@@ -34,7 +34,8 @@ func TestStuck_LastsFromLimitUntilProgress(t *testing.T) {
 		pass(4*time.Minute + 30*time.Second)
 		f.requireStuck(0)
 
-		pass(time.Minute)
+		// The lease, the interval of Poll and two observations come on top of the limit.
+		pass(65 * time.Second)
 		f.requireStuck(4)
 
 		// One cause is one problem.
