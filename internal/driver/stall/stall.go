@@ -89,6 +89,7 @@ func Late(err error) error {
 
 // Checked returns a context like derived, whose Err also asks parent. The Err of a run's context reads the trust clock,
 // so it reports a lost ownership right after a pause, before any timer has fired (G2). A derived context's would not.
+// derived must be a descendant of parent.
 func Checked(derived, parent context.Context) context.Context {
 	return checkedContext{Context: derived, parent: parent}
 }
@@ -101,7 +102,12 @@ type checkedContext struct {
 
 func (c checkedContext) Err() error {
 	// If parent finds that trust has ended, it cancels itself, and with that the derived context.
-	_ = c.parent.Err()
+	//
+	// Another goroutine may be in the middle of that, and have reached only a sibling. If we returned nil then, a Loop
+	// would take its closed receiver for a drain, and save a snapshot after an event whose skip was refused.
+	if c.parent.Err() != nil {
+		<-c.Done()
+	}
 
 	return c.Context.Err()
 }

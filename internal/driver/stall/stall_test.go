@@ -116,3 +116,17 @@ func TestHung_ListsCallbacksUntilTheyReturn(t *testing.T) {
 		require.NoError(t, hung.Err())
 	})
 }
+
+func TestChecked_IsCanceledAsSoonAsAnySibling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// A parent cancels its children one after the other, and takes a moment to reach this one.
+		parent, cancelParent := context.WithCancel(t.Context())
+		child, cancelChild := context.WithCancel(t.Context())
+		defer cancelChild()
+
+		cancelParent()
+		time.AfterFunc(time.Millisecond, cancelChild)
+
+		require.ErrorIs(t, Checked(child, parent).Err(), context.Canceled)
+	})
+}
