@@ -200,9 +200,10 @@ func TestCheckpoint_OutcomeKnownIfStolenAndUnchanged(t *testing.T) {
 	require.ErrorIs(t, err, tenure.ErrOwnershipLost)
 	require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
 
-	// The first copy arrives, and writes nothing either.
+	// The first copy arrives, and writes nothing either. The retry has taken more than one request.
+	sent := d.route.Occurrences(held)
 	d.deliverHeld()
-	d.server.Wait(t, "the late copy", func(counts map[string]network.TxnCount) bool { return counts[held].Copies == 2 })
+	d.server.Wait(t, "the late copy", func(all map[string]network.TxnCount) bool { return all[held].Copies == sent })
 	require.Empty(t, d.positions(t))
 }
 
