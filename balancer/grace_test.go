@@ -279,7 +279,9 @@ func (f *fleet) requireGraceOfA(t *testing.T) {
 	ended := time.Now()
 	f.awaitOwned("b", len(f.ids))
 
-	require.InDelta(t, graceOfA.Seconds(), time.Since(ended).Seconds(), f.ttl.Seconds()/3)
+	// The grace's lease may have missed the last renewal, and etcd looks for expired leases only every 500 ms.
+	tolerance := f.ttl/3 + 500*time.Millisecond
+	require.InDelta(t, graceOfA.Seconds(), time.Since(ended).Seconds(), tolerance.Seconds())
 }
 
 func TestGrace_BeginsWhenLeaseOfHungMemberExpires(t *testing.T) {
