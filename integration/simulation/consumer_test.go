@@ -73,6 +73,8 @@ type eventLog struct {
 
 // run is what one delivery of one ownership was given, and has done.
 type run struct {
+	ledger *connection // or nil
+
 	loop *loop // nil for other handlers
 
 	reader        *reader // the latest one, or nil
@@ -99,7 +101,13 @@ func (r *run) isIdle(in program) bool {
 		return r.loop.isReceiving
 	}
 
-	return len(r.calls) < min(in.concurrency(), cmp.Or(in.CheckpointCount, math.MaxInt))
+	// A call that waits for a connection has taken its slot.
+	calls := len(r.calls)
+	if r.ledger != nil {
+		calls += r.ledger.connecting
+	}
+
+	return calls < min(in.concurrency(), cmp.Or(in.CheckpointCount, math.MaxInt))
 }
 
 // event is an event of the stream.

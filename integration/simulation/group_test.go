@@ -436,7 +436,7 @@ func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
 		p.lastOwner = p.owner
 		p.callsEndBeforeTakeover()
 
-	case next != nil:
+	case next != nil && !p.isPaused():
 		h := &handover{to: next, releasedAt: w.now(), took: tick, wasAwaited: p.isAwaited()}
 		p.handover = h
 		w.after(tick, func() { p.handoversAreFast(h) })

@@ -205,6 +205,8 @@ func (a *attachment) transact(ctx context.Context, f func(ctx context.Context) e
 // connection is a [driver.EventLedger]. It knows nothing of fencing tokens: if another ledger has replaced it, it takes
 // the record back.
 type connection struct {
+	connecting int // calls of Apply that have not reached the handler yet
+
 	attachment
 
 	process *process
@@ -244,6 +246,8 @@ func (m *member) openLedger(ctx context.Context, p *consumer.Partition) (driver.
 	delete(l.runs, p.FencingToken)
 
 	c := &connection{process: m.process, log: l, waits: m.group.spec.Dependency}
+	l.runOf(p.FencingToken).ledger = c
+
 	c.handle = func(ctx context.Context, all, fresh []delivered, commit commitFunc) error {
 		l.runsHaveOneGeneration(l.runOf(p.FencingToken), tenure.Earliest().WithGeneration(c.generation))
 
@@ -369,7 +373,11 @@ func (c *connection) Apply(ctx context.Context, events []delivered) error {
 
 	// A batch of duplicates does not reach the database.
 	if len(c.fresh(events)) > 0 {
-		if err := c.connect(ctx, c.waits.Connection); err != nil {
+		c.connecting++
+		err := c.connect(ctx, c.waits.Connection)
+		c.connecting--
+
+		if err != nil {
 			return err
 		}
 
