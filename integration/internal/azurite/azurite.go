@@ -2,14 +2,15 @@
 package azurite
 
 import (
-	"bytes"
 	"fmt"
-	"net"
+	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/node"
@@ -40,31 +41,37 @@ func Start(tb testing.TB) *Server {
 		err = node.Install(s.Clients)
 	}
 	require.NoError(tb, err)
-	listener, err := net.Listen("tcp", "127.0.0.1:0") // a free port
-	require.NoError(tb, err)
-	s.address = listener.Addr().String()
-	host, port, err := net.SplitHostPort(s.address)
-	require.NoError(tb, err)
-	require.NoError(tb, listener.Close())
+
+	// Azurite takes seconds to start. If we chose a free port for it, another test could get the same one meanwhile.
 	command := testkit.Command(s.Node, "node_modules/azurite/dist/src/blob/main.js", "--inMemoryPersistence", "--silent",
-		"--skipApiVersionCheck", "--disableTelemetry", "--blobHost", host, "--blobPort", port)
+		"--skipApiVersionCheck", "--disableTelemetry", "--blobHost", "127.0.0.1", "--blobPort", "0")
 	command.Dir = s.Clients
-	var output bytes.Buffer
-	command.Stdout, command.Stderr = &output, &output
+
+	output, err := os.Create(filepath.Join(tb.TempDir(), "azurite.log"))
+	require.NoError(tb, err)
+	defer func() { require.NoError(tb, output.Close()) }()
+
+	command.Stdout = output
+	command.Stderr = output
 	require.NoError(tb, command.Start())
 	tb.Cleanup(func() {
 		_ = command.Process.Kill()
 		_ = command.Wait() // fails because of the signal
 	})
-	require.Eventually(tb, func() bool {
-		connection, err := net.Dial("tcp", s.address)
-		if err == nil {
-			_ = connection.Close()
-		}
-		return err == nil
-	}, time.Minute, 50*time.Millisecond, "Azurite does not listen: %s", &output)
+
+	require.EventuallyWithT(tb, func(c *assert.CollectT) {
+		printed, err := os.ReadFile(output.Name())
+		require.NoError(c, err)
+
+		match := listening.FindSubmatch(printed)
+		require.NotNil(c, match, "Azurite does not listen: %s", printed)
+		s.address = string(match[1])
+	}, time.Minute, 50*time.Millisecond)
+
 	return s
 }
+
+var listening = regexp.MustCompile(`listens on http://(\S+)\n`)
 
 // ConnectionString returns the connection string of the storage account.
 func (s *Server) ConnectionString() string {
