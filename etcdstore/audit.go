@@ -236,7 +236,7 @@ func (s *Store) auditOn(term *lease.Term) {
 	}
 
 	// On a slow etcd, most members have resent a claim, and would reread their partitions for the life of the lease. But
-	// a late copy replaces a tracked record only after another client has deleted that, which the member's own audits find.
+	// a late copy replaces a tracked record only after another client has deleted that, which the member's audits find.
 	depth := auditRecords
 	if s.session.IsManaged() {
 		depth = auditKeys

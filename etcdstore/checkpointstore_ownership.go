@@ -52,8 +52,8 @@ func (o *processorOwnership) isValidFor(owner string) bool {
 
 // canBeConfirmed reports whether a read is enough to renew a valid claim.
 func (o *processorOwnership) canBeConfirmed() bool {
-	// If the store has claimed the partition again by itself, prepareStart has not seen the checkpoint, which may have been
-	// deleted in the meantime.
+	// If the store has claimed the partition again by itself, prepareStart has not seen the checkpoint, which may have
+	// been deleted in the meantime.
 	wasGranted := o.returned == o.claim.FencingToken()
 
 	// Others may have seen an overdue ownership expire. Its renewal changes the ETag, so that their claims lose.

@@ -31,7 +31,8 @@ import (
 // partition retry".
 //
 // If the group has run with [job.Steps] or another handler that records nothing in the database, the parts that this
-// has completed stay done. Those that it has only begun fail permanently, because their cursors are not in the database.
+// has completed stay done. Those that it has only begun fail permanently, because their cursors are not in the
+// database.
 //
 // name, together with the job's group and the part, identifies the record in the database. Keep it stable across
 // deployments: under a new name every part starts over, even if it was done. Only the database decides whether a part

@@ -33,8 +33,8 @@ import (
 // their ledger, for example after a restore from a backup, are processed again. A failed check is retried like a step,
 // and Run returns the last error.
 //
-// A ledger knows nothing of the work of a handler without one. So the parts that such a handler has completed stay done,
-// and those that it has begun fail permanently.
+// A ledger knows nothing of the work of a handler without one. So the parts that such a handler has completed stay
+// done, and those that it has begun fail permanently.
 //
 // Programs use package exactlyonce.
 //

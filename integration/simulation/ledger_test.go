@@ -205,9 +205,9 @@ func (a *attachment) transact(ctx context.Context, f func(ctx context.Context) e
 // connection is a [driver.EventLedger]. It knows nothing of fencing tokens: if another ledger has replaced it, it takes
 // the record back.
 type connection struct {
-	connecting int // calls of Apply that have not reached the handler yet
-
 	attachment
+
+	connecting int // calls of Apply that have not reached the handler yet
 
 	process *process
 	log     *eventLog
