@@ -116,6 +116,16 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 		open, err = j.reopenUndone(ctx, records, found.group, found.done)
 	}
 
+	ended, err = j.setResult(ctx, found, open, err)
+	if _, result := j.outcome(); ended && result == nil {
+		j.logDone(len(found.parts))
+	}
+
+	return ended, err
+}
+
+// setResult is the part of conclude that needs the mutex. open and err are the outcome of its check.
+func (j *Job) setResult(ctx context.Context, found status, open bool, err error) (ended bool, _ error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
@@ -142,16 +152,23 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 	if len(found.failed) > 0 {
 		j.result = fmt.Errorf(`%w; to retry them, run again with Options.RetryFailed or use "tenure partition retry"`,
 			&Error{Parts: len(found.parts), Failed: found.failed})
-
-		return true, nil
 	}
 
-	if j.wasDone {
-		j.log.Info("all parts were already done", zap.Int("parts", len(found.parts)))
-	}
-
-	j.log.Info("job done", zap.Int("parts", len(found.parts)), zap.Int("done_here", j.doneHere))
 	return true, nil
+}
+
+// logDone logs without the mutex. Otherwise a log that blocks would also block the source and the health checks.
+func (j *Job) logDone(parts int) {
+	j.mu.Lock()
+	wasDone := j.wasDone
+	doneHere := j.doneHere
+	j.mu.Unlock()
+
+	if wasDone {
+		j.log.Info("all parts were already done", zap.Int("parts", parts))
+	}
+
+	j.log.Info("job done", zap.Int("parts", parts), zap.Int("done_here", doneHere))
 }
 
 func (j *Job) outcome() (ended bool, result error) {
