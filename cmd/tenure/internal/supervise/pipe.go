@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/internal/connlimit"
 )
 
@@ -90,9 +91,9 @@ const (
 
 // reports reads descriptor 3 until the worker's process group has exited, and then reads what remains in the pipe.
 type reports struct {
-	from   *os.File
-	exited <-chan struct{} // closed when the processes have exited, before the read deadline of from expires
-	rest   int             // bytes read after the exit
+	from    *os.File
+	process *guard.Process // done before the read deadline of from expires
+	rest    int            // bytes read after the exit
 }
 
 func (r *reports) Read(p []byte) (n int, err error) {
@@ -105,7 +106,7 @@ func (r *reports) Read(p []byte) (n int, err error) {
 		// The worker may have written its last line and exited just after that read, or the read deadline may have cut the
 		// read short. So look into the pipe once more.
 		select {
-		case <-r.exited:
+		case <-r.process.Done():
 			return r.readRest(p)
 		default:
 		}
@@ -117,19 +118,23 @@ func (r *reports) Read(p []byte) (n int, err error) {
 		// EOF means only that no process has descriptor 3 open right now. If a launcher has closed it, its program may
 		// still open it through /proc.
 		select {
-		case <-r.exited:
+		case <-r.process.Done():
 		case <-time.After(reopenInterval):
 		}
 	}
 }
 
-// readRest reads without blocking. It returns [os.ErrDeadlineExceeded] if a process still has the descriptor open.
+// readRest reads without blocking. It returns [os.ErrDeadlineExceeded] if a daemon still has the descriptor open.
 func (r *reports) readRest(p []byte) (n int, err error) {
 	pipes.Control(r.from, func(fd int) { n, err = unix.Read(fd, p) })
 	r.rest += max(n, 0)
 
+	// If a worker's start is canceled while the guard starts another one, that process has a copy of the descriptor
+	// until its program is loaded. Only a worker that has run can have left a daemon.
+	hasDaemon := errors.Is(err, unix.EAGAIN) && r.process.Pid() != 0
+
 	switch {
-	case errors.Is(err, unix.EAGAIN), r.rest > maxRest:
+	case hasDaemon, r.rest > maxRest:
 		return 0, os.ErrDeadlineExceeded
 	case n <= 0:
 		return 0, io.EOF

@@ -4,9 +4,13 @@ import (
 	"context"
 	"io"
 	"strconv"
+	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 )
 
 // newSupervisor returns a supervisor whose workers run a program, and print nothing.
@@ -68,4 +72,36 @@ func TestDrain_StopsQueuedWorker(t *testing.T) {
 		lose(errLost)
 		require.ErrorIs(t, s.Handle(ctx, newFakePartition("1")), errLost)
 	}
+}
+
+// While the guard starts one worker, the new process has copies of the descriptors of all that are queued. If one of
+// those is canceled just then, the copy must not be reported as its daemon.
+func TestDrain_DuringStartsLogsNoWarning(t *testing.T) {
+	t.Parallel()
+	core, warnings := observer.New(zap.WarnLevel)
+	s := newSupervisor(t, func(o *Options) { o.Log = zap.New(core) }, "/bin/sh", "-c", ":")
+
+	for range 30 {
+		// All partitions drain as soon as the first worker has finished.
+		draining := make(chan struct{})
+		drain := sync.OnceFunc(func() { close(draining) })
+
+		var handlers sync.WaitGroup
+		for i := range maxQueued {
+			p := newFakePartition(strconv.Itoa(i))
+			p.draining = draining
+
+			handlers.Go(func() {
+				defer drain()
+
+				if err := s.Handle(t.Context(), p); err != nil {
+					assert.ErrorIs(t, err, ErrStopped)
+				}
+			})
+		}
+
+		handlers.Wait()
+	}
+
+	require.Empty(t, warnings.All())
 }

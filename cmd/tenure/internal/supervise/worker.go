@@ -158,7 +158,7 @@ func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints
 
 // startRelay starts the goroutines that read descriptor 3, store its checkpoints and write descriptor 4.
 func (w *worker) startRelay(ctx context.Context) {
-	w.running.Go(func() { w.relay.readLines(&reports{from: w.checkpoints.ours, exited: w.process.Done()}) })
+	w.running.Go(func() { w.relay.readLines(&reports{from: w.checkpoints.ours, process: w.process}) })
 
 	w.running.Go(func() {
 		defer close(w.saved)

@@ -332,14 +332,16 @@ func TestDescriptors_ReopenedByPath(t *testing.T) {
 // A daemon that has left the worker's group, and has its descriptors open, does not delay the release.
 func TestDrain_DoesNotWaitForDaemon(t *testing.T) {
 	t.Parallel()
+	core, warnings := observer.New(zap.WarnLevel)
 	path := filepath.Join(t.TempDir(), "pid")
 	w := runScript(t, newFakePartition("0"), `trap 'echo "{\"offset\":\"1\"}" >&3; exit' TERM
 		`+os.Args[0]+" daemon > "+path+` & until [ -s `+path+` ]; do sleep 0.1; done
-		echo ready; while :; do sleep 0.1; done`, interruptible)
+		echo ready; while :; do sleep 0.1; done`, interruptible, func(o *Options) { o.Log = zap.New(core) })
 	w.awaitLine("ready")
 	w.drain()
 	require.ErrorIs(t, w.result(), ErrStopped)
 	require.Equal(t, []string{"@1"}, w.checkpoints())
+	require.Equal(t, 1, warnings.FilterMessageSnippet("closed descriptor 3").Len())
 	endDaemon(t, path)
 }
 
