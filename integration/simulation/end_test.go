@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
 	"github.com/tenure-go/tenure/consumer"
 )
 
@@ -35,15 +38,28 @@ func (g *group) stayingMembers() []*member {
 // newToEnd is consumer.New for it.
 func (m *member) newToEnd(handler consumer.Handler[*event]) (toEnd, error) {
 	// The other rules have to know that the member leaves.
+	stop := func() {
+		defer m.process.w.lock()()
+
+		m.process.stop()
+	}
+
 	options := m.consumerOptions()
 	options.Driver = options.Driver.Copy()
 	options.Driver.OnRemaining = func(partitions int, _ int64) {
-		defer m.process.w.lock()()
-
-		if partitions == 0 && m.process.isLive() {
-			m.process.stop()
+		if partitions == 0 {
+			stop()
 		}
 	}
+
+	// It also leaves if a partition is recreated. Until its drain is over, only the log shows that.
+	options.Logger = options.Logger.WithOptions(zap.Hooks(func(entry zapcore.Entry) error {
+		if entry.Message == "leaving the group" {
+			stop()
+		}
+
+		return nil
+	}))
 
 	c, err := consumer.New(m.process.client, stream{m}, handler, options)
 	return toEnd{Consumer: c, m: m}, err
@@ -67,10 +83,7 @@ func (c toEnd) Run(ctx context.Context) error {
 		m.endsAreReached(earlier)
 	}
 
-	if m.process.isLive() {
-		m.process.stop()
-	}
-
+	m.process.stop()
 	return nil
 }
 
