@@ -82,6 +82,38 @@ func TestPublishLags_CallsThatFailSlowlyAreNotHung(t *testing.T) {
 	})
 }
 
+// If such calls were made for all partitions, the figures from before the outage would stay published for minutes.
+func TestPublishLags_WithdrawsFiguresWhileCallsFailSlowly(t *testing.T) {
+	simulate(t, 256, func(t *testing.T, f *fleet) {
+		const timeout = 20 * time.Second
+
+		var isDown atomic.Bool
+		a := f.start("a", idleHandler, func(o *Options) {
+			o.Lag = func(context.Context, string, tenure.Position) (int64, error) {
+				if !isDown.Load() {
+					return 0, nil
+				}
+
+				<-time.After(timeout)
+				return 0, context.DeadlineExceeded
+			}
+		})
+		<-time.After(time.Minute)
+		require.Len(t, f.mirror.Snapshot().Lags(), 256)
+
+		// The next calls begin within 30 s, and are canceled after another 30 s.
+		isDown.Store(true)
+		<-time.After(65*time.Second + timeout)
+		published := len(f.mirror.Snapshot().Lags())
+
+		// The member does not wait for its last calls.
+		a.leave()
+		<-time.After(timeout)
+
+		require.Zero(t, published)
+	})
+}
+
 // A figure counts only for the ownership under which it was measured.
 func TestPublishLags_FigureEndsWithItsOwnership(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
