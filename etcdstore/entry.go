@@ -60,13 +60,18 @@ func (e *entry) mustStay() bool {
 	return e != nil && e.claim != nil && !e.claim.released && e.claim.record.OwnerID != ""
 }
 
+// isTaken reports whether a listing has shown that another store has replaced the record.
+func (e *entry) isTaken() bool { return e.takenAt > e.revision }
+
 // keepsFor reports whether the store keeps a claim's partition for its owner, even if the claim has ended.
 func (s *Store) keepsFor(claim *Claim) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	known := s.entries[claim.key]
-	return known.mustStay() && known.claim.record.OwnerID == claim.record.OwnerID
+	isOwned := known.mustStay() && !known.isTaken()
+
+	return isOwned && known.claim.record.OwnerID == claim.record.OwnerID
 }
 
 // revisionOnLease returns the ModRevision of the store's record, or 0 if there is none. e may be nil.
