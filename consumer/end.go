@@ -327,7 +327,7 @@ func (p *partitionEnd) compare(at tenure.Position) (left int64, isReached bool) 
 	p.wasCurrent = p.wasCurrent || !p.bounds.isRecreatedSince(at)
 
 	switch {
-	case !p.wasCurrent, areOtherGenerations(at.Generation(), p.bounds.Generation):
+	case p.isOtherGeneration(at):
 		return latest - earliest, false
 
 	case at.IsZero():
@@ -343,10 +343,19 @@ func (p *partitionEnd) compare(at tenure.Position) (left int64, isReached bool) 
 	return latest - max(earliest, at.SequenceNumber()), at.SequenceNumber() >= latest
 }
 
+// isOtherGeneration reports whether a checkpoint's sequence number cannot be compared with the end.
+func (p *partitionEnd) isOtherGeneration(at tenure.Position) bool {
+	return !p.wasCurrent || areOtherGenerations(at.Generation(), p.bounds.Generation)
+}
+
 // describe compares a checkpoint with the end. It omits offsets, which may be confidential.
 func (p *partitionEnd) describe(at tenure.Position) string {
 	if !at.HasSequenceNumber() {
 		return fmt.Sprintf("%.128q has stored no sequence number", p.id)
+	}
+
+	if p.isOtherGeneration(at) {
+		return fmt.Sprintf("%.128q has a checkpoint of another generation", p.id)
 	}
 
 	end := p.bounds.Latest.SequenceNumber()

@@ -102,6 +102,17 @@ func TestRunToEnd_IgnoresCheckpointOfEarlierGeneration(t *testing.T) {
 	})
 }
 
+func TestRunToEnd_NamesCheckpointOfEarlierGeneration(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The stream was recreated while its partition was paused. "At 100 of 19" would make no sense.
+		w.store(tenure.Checkpoint{Position: tenure.At(100).WithGeneration("a")})
+		require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, groups.Control{}, "0"))
+
+		err := <-w.runToEnd(withBounds(backlog(20), "b", 19), w.each(nil))
+		require.ErrorContains(t, err, `"0" has a checkpoint of another generation`)
+	})
+}
+
 func TestRunToEnd_FailsForTruncatedPartition(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: tenure.At(100).WithGeneration("a")})
