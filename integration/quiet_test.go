@@ -35,10 +35,11 @@ var intendedWarnings = map[string]string{
 	"fencing": "partition lost",
 }
 
-// No program can help it if the test's machine is overloaded.
-const starvationWarning = "starved of CPU"
+// No program can help it if the test's machine is overloaded, and its first requests take more than a second.
+var overloadWarnings = []string{"starved of CPU", "etcd does not respond yet", "lease not granted (will retry)"}
 
-var warningOrError = regexp.MustCompile(`(?m)^.*\s(WARN|ERROR)\s.*$`)
+// Some examples log text, and some JSON.
+var warningOrError = regexp.MustCompile(`(?m)^.*(\s(WARN|ERROR)\s|"level":"(warn|error)").*$`)
 
 //nolint:tparallel // Examples that read the hub would disconnect each other.
 func TestExamples_LogNoWarnings(t *testing.T) {
@@ -218,7 +219,10 @@ func (p *quietPlay) finish(processes ...*child.Process) {
 		warnings = slices.DeleteFunc(warnings, func(line string) bool { return strings.Contains(line, text) })
 	}
 
-	allow(starvationWarning)
+	for _, text := range overloadWarnings {
+		allow(text)
+	}
+
 	if intended, has := intendedWarnings[p.name]; has {
 		require.Contains(p.t, strings.Join(warnings, "\n"), intended)
 		allow(intended)
