@@ -57,9 +57,9 @@ func TestListOwnership_TakenPartitionIsNotClaimedByLastCheckpoint(t *testing.T) 
 		written := inBackground(func() error { return a.tryCheckpoint(10) })
 		require.NoError(t, b.Close(t.Context()))
 		a.link.Heal()
-		<-written
 
-		// A has no reader, so it must not own the partition.
+		// B has written none, so the checkpoint is stored. But A has no reader, so it must not own the partition.
+		require.NoError(t, <-written)
 		require.Empty(t, a.listOwnership())
 	})
 }
