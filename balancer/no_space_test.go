@@ -104,3 +104,26 @@ func TestNoSpace_GraceDoesNotDelayShutdown(t *testing.T) {
 		f.requireWithin(began, 3*time.Second)
 	})
 }
+
+func TestNoSpace_GraceDoesNotDelayShutdownAfterLateRenewal(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		client, link := f.simulated.Client()
+		a := f.makeWith(client, "a", Fixed(f.ids...), idleHandler, graceOf(20*time.Second))
+		a.run()
+		f.awaitBalanced(1)
+		<-time.After(time.Second)
+
+		// etcd is full, and a renewal is so late that the handlers are stopped.
+		f.simulated.SetNoSpace(true)
+		link.Cut(etcdsim.ToClient)
+		a.awaitInLoop("trust ends", func(rc *reconciler) bool { return rc.trust == nil })
+
+		// The member stops just as the renewal arrives. It does not wait for a lease that etcd cannot grant.
+		link.Heal()
+		began := time.Now()
+		a.leave()
+
+		require.Less(t, time.Since(began), 3*time.Second)
+	})
+}
