@@ -8,6 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 )
 
 // loseTo lets another processor steal the partition. Only a listing shows that to p, which is then disconnected until
@@ -41,7 +44,9 @@ func TestListOwnership_TakenPartitionIsLoggedAsLost(t *testing.T) {
 		a.link.Heal()
 		pass(time.Minute)
 
-		require.Equal(t, 1, logged.FilterMessage("partition lost").Len())
+		lost := logged.FilterMessage("partition lost").All()
+		require.Len(t, lost, 1)
+		require.Equal(t, "taken by b", lost[0].ContextMap()["reason"])
 	})
 }
 
@@ -61,5 +66,31 @@ func TestListOwnership_TakenPartitionIsNotClaimedByLastCheckpoint(t *testing.T) 
 		// B has written none, so the checkpoint is stored. But A has no reader, so it must not own the partition.
 		require.NoError(t, <-written)
 		require.Empty(t, a.listOwnership())
+	})
+}
+
+func TestClaimOwnership_UnansweredClaimOfTakenPartitionIsReleased(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a := f.start("a")
+		b := f.start("b")
+		owned := a.claim()
+		passFirstAudit()
+
+		// A sees that B has taken the partition, and claims it back. etcd applies that, but the call times out.
+		b.steal(owned)
+		wanted := a.listOwnership()
+		wanted[0].OwnerID = a.name
+
+		a.link.Cut(etcdsim.ToClient)
+		_, err := a.ClaimOwnership(within(t, time.Second), wanted)
+		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+
+		// That was no renewal, and A has no reader. So its store releases the partition.
+		a.link.Heal()
+		pass(10 * time.Second)
+
+		require.Empty(t, b.listOwnership())
 	})
 }

@@ -1,6 +1,7 @@
 package etcdstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -32,7 +33,7 @@ type entry struct {
 	revision int64       // the record's ModRevision or, without a claim, the revision at which it was last seen
 	term     *lease.Term // the term whose lease the record is attached to
 
-	takenAt int64 // the ModRevision of another store's record that a listing has shown, or 0
+	taken *mvccpb.KeyValue // another store's record that a listing has shown, or nil
 
 	requests int // requests in flight that may change the record; audits skip it while there are any
 
@@ -52,7 +53,7 @@ func (e *entry) replace(claim *Claim, revision int64, term *lease.Term) {
 	e.claim = claim
 	e.revision = revision
 	e.term = term
-	e.takenAt = 0
+	e.taken = nil
 }
 
 // mustStay reports whether the store must keep the record for its owner. e may be nil.
@@ -61,7 +62,18 @@ func (e *entry) mustStay() bool {
 }
 
 // isTaken reports whether a listing has shown that another store has replaced the record.
-func (e *entry) isTaken() bool { return e.takenAt > e.revision }
+func (e *entry) isTaken() bool { return e.taken.GetModRevision() > e.revision }
+
+// isOwned reports whether the record must stay, and has not been taken. e may be nil.
+func (e *entry) isOwned() bool { return e.mustStay() && !e.isTaken() }
+
+// whyTaken returns the reason that a taken partition was lost.
+func (e *entry) whyTaken() string {
+	// A record that is corrupt, or was relinquished, has no owner ID.
+	next, _ := record.ReadOwnership(e.claim.record.Group, e.claim.record.PartitionID, e.taken)
+
+	return "taken by " + cmp.Or(next.OwnerID, "another owner")
+}
 
 // keepsFor reports whether the store keeps a claim's partition for its owner, even if the claim has ended.
 func (s *Store) keepsFor(claim *Claim) bool {
@@ -69,9 +81,8 @@ func (s *Store) keepsFor(claim *Claim) bool {
 	defer s.mu.Unlock()
 
 	known := s.entries[claim.key]
-	isOwned := known.mustStay() && !known.isTaken()
 
-	return isOwned && known.claim.record.OwnerID == claim.record.OwnerID
+	return known.isOwned() && known.claim.record.OwnerID == claim.record.OwnerID
 }
 
 // revisionOnLease returns the ModRevision of the store's record, or 0 if there is none. e may be nil.
@@ -137,9 +148,9 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	// A Processor renews all its partitions in each round. Suppose that etcd stalls, the call times out, and etcd applies
 	// it later. If we took the new records for orphans, the Processor would lose everything on a healthy lease. So the
 	// store keeps the partition for its owner, as after a lost lease. An older record is no renewal, but the result of a
-	// restore.
+	// restore. Nor is the claim of a partition that the Processor has seen in other hands.
 	isLater := found.GetModRevision() > known.revision
-	if isLater && known.mustStay() && s.isRenewalOf(claim, found) {
+	if isLater && known.isOwned() && s.isRenewalOf(claim, found) {
 		known.revision = found.ModRevision
 		claim.end(errRenewed)
 		claim.reject(fmt.Errorf("%w: %w", tenure.ErrOwnershipLost, errRenewed))
@@ -182,7 +193,7 @@ func (s *Store) markTaken(listed []*mvccpb.KeyValue) {
 		isReplaced := known.mustStay() && kv.ModRevision > known.revision
 
 		if isReplaced && !s.isOwn(kv) {
-			known.takenAt = kv.ModRevision
+			known.taken = kv
 		}
 	}
 }

@@ -114,8 +114,7 @@ func (s *Store) newReclaims(term *lease.Term) []*attempt {
 
 	var attempts []*attempt
 	for key, known := range s.entries {
-		isOwned := known.mustStay() && !known.isTaken()
-		if isOwned && known.term != term {
+		if known.isOwned() && known.term != term {
 			attempts = append(attempts, &attempt{
 				wanted:        known.claim.record,
 				key:           key,
@@ -186,7 +185,7 @@ func (s *Store) forgetBefore(term *lease.Term) {
 		if known.claim != nil && known.term != term {
 			// No reclaim was sent for a taken partition, so nothing else reports its loss.
 			if known.mustStay() && known.isTaken() {
-				s.log(known.claim, zap.WarnLevel, "partition lost", "taken by another owner")
+				s.log(known.claim, zap.WarnLevel, "partition lost", known.whyTaken())
 			}
 
 			known.claim.reject(fmt.Errorf("%w: the lease was lost", tenure.ErrOwnershipLost))
