@@ -39,6 +39,10 @@ type group struct {
 
 	stopWatching context.CancelFunc
 
+	// lostFirstPlan is set from the restore of a backup without assignments until the next plan. For the planner, that
+	// is the first one.
+	lostFirstPlan bool
+
 	revision   int64         // of the change that is being checked
 	electedAt  time.Duration // the planner
 	writtenAt  time.Duration
@@ -191,6 +195,8 @@ func (g *group) load(kvs []*mvccpb.KeyValue) {
 			g.partition(name).setOwner(kv)
 		}
 	}
+
+	g.lostFirstPlan = len(g.assigned) == 0
 
 	for _, p := range g.partitions {
 		g.work.load(p)
@@ -380,6 +386,8 @@ func (g *group) memberChanged(name, value string) {
 }
 
 func (g *group) assignmentChanged(name string, partitions []string) {
+	g.lostFirstPlan = false
+
 	before := g.assigned[name]
 	g.assigned[name] = partitions
 	if slices.Equal(before, partitions) {
