@@ -48,7 +48,7 @@ func All() []Defect {
 		{"When trust ends, only a timer cancels a handler's context, not the handler's own check", []build.Edit{
 			edit("balancer/internal/runstate", "run.go", `		c.run.end(err)
 `, ``),
-		}, simulation},
+		}, Finder{"balancer", "TestTrustExpiry_HandlerContextChecksClock"}},
 		{"Nothing wakes a member whose trust has expired by the clock, and is then renewed", []build.Edit{
 			edit("balancer", "reconciler.go", `rc.loop.wakeBy(now.Add(rc.trust.stopTimeout / trustChecks))`, ``),
 		}, Finder{"balancer", "TestTrustExpiry_LossIsDetectedAfterRecovery"}},
