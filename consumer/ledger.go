@@ -37,7 +37,7 @@ type verificationState struct {
 }
 
 // intoLedgers delivers the partition's events to a ledger. Whenever that reports a change, it stores the progress, and
-// starts a new delivery with a new ledger, which rewinds if events were lost (rewind.go).
+// starts a new delivery with a new ledger, which rewinds if events were lost (ledger_rewind.go).
 func (o *ownership[T]) intoLedgers(stored driver.Progress) error {
 	backoff := retry.NewBackoff(100*time.Millisecond, 10*time.Second)
 	var changes int

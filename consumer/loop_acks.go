@@ -17,7 +17,7 @@ import (
 )
 
 // The delivery of a [Loop] has no callers. Receive takes events from the scheduler, which forgets them as if they were
-// handled. The window (window.go) then holds the checkpoint back until they are acknowledged.
+// handled. The window (loop_window.go) then holds the checkpoint back until they are acknowledged.
 
 // handOut moves up to limit events from the scheduler to the window, and returns them for Receive. It returns none if
 // that has to wait.

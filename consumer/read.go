@@ -21,9 +21,9 @@ var errReopen = errors.New("the reader must start at another position, or has re
 // filler reads pages into the buffer of a delivery, for as long as that runs. A reader that fails is replaced, whatever
 // the handler is doing.
 //
-// Before it opens a reader, the filler waits for room in the buffer (buffer.go), and compares its position with the
-// stream's bounds (watch.go). It checks each page, and passes the events to the scheduler (page.go). A second goroutine
-// checks the bounds on a timer.
+// Before it opens a reader, the filler waits for room in the buffer (delivery_buffer.go), and compares its position
+// with the stream's bounds (read_watch.go). It checks each page, and passes the events to the scheduler (read_page.go).
+// A second goroutine checks the bounds on a timer.
 type filler[T any] struct {
 	// Dependencies, which never change.
 	delivery  *delivery[T]

@@ -12,16 +12,16 @@ func loops() []Defect {
 	}
 
 	return []Defect{
-		{"A checkpoint covers events that are received but not acknowledged", delivery("checkpoint.go",
+		{"A checkpoint covers events that are received but not acknowledged", delivery("delivery_checkpoint.go",
 			`	if d.window.size() > 0 {`, `	if false {`,
 		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
 		{"A drain does not wait for acknowledgements", delivery("loop.go",
 			`	err := d.awaitAcks()`, `	var err error`,
 		), Finder{consumer, "TestLoop_DrainWaitsForAcknowledgements"}},
-		{"A later acknowledgement advances the position", delivery("settled.go",
+		{"A later acknowledgement advances the position", delivery("loop_settled.go",
 			`case index == s.firstGap:`, `case index >= s.firstGap:`,
 		), Finder{consumer, "TestLoop_CheckpointStaysBeforeOldestUnacknowledgedEvent"}},
-		{"An acknowledgement counts although the context is canceled", delivery("acks.go",
+		{"An acknowledgement counts although the context is canceled", delivery("loop_acks.go",
 			"interrupted.\n	if driver.IsCanceled(", "interrupted.\n	if false && driver.IsCanceled(",
 		), Finder{consumer, "TestLoop_IgnoresAcknowledgementsAfterCancellation"}},
 	}
