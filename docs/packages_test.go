@@ -113,6 +113,22 @@ func TestPackages_FoldersImportOnlyDownwards(t *testing.T) {
 	}, upward)
 }
 
+// The command is two programs in one binary. What both need belongs in package cli, or below it.
+func TestPackages_CommandsDoNotImportEachOther(t *testing.T) {
+	t.Parallel()
+
+	const (
+		consumers = "cmd/tenure/internal/cli/consumercmd"
+		operators = "cmd/tenure/internal/cli/operatorcmd"
+	)
+
+	imports := readImports(t)
+	require.Subset(t, imports["cmd/tenure"], []string{consumers, operators})
+
+	assert.False(t, imports.reaches(consumers, operators), "%s imports %s", consumers, operators)
+	assert.False(t, imports.reaches(operators, consumers), "%s imports %s", operators, consumers)
+}
+
 func TestPackages_MatchPicture(t *testing.T) {
 	t.Parallel()
 

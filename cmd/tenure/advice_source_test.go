@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 )
 
 // unknown stands for a part of a string that is not constant.
@@ -139,7 +141,7 @@ func TestAdvice_TextsContainNoCommands(t *testing.T) {
 	t.Parallel()
 
 	programs := []string{"etcdctl "}
-	for _, command := range (&app{lookup: os.LookupEnv}).rootCommand().Commands() {
+	for _, command := range rootCommand(&cli.App{Lookup: os.LookupEnv}).Commands() {
 		programs = append(programs, "tenure "+command.Name())
 	}
 

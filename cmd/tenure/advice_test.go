@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -76,7 +77,7 @@ func errorCases() map[string]func(*situation) {
 			output := s.output("run --group orders/billing --partitions 1 -- '" + script + "'")
 			require.NoError(s.t, testkit.Command("chmod", s.pick(output, "chmod +x")...).Run())
 
-			_, err := findProgram(script)
+			_, err := exec.LookPath(script)
 			require.NoError(s.t, err)
 		},
 		"job in the group of a stream": func(s *situation) {

@@ -41,10 +41,12 @@ func TestCompletion(t *testing.T) {
 // on a busy machine says nothing, and is repeated.
 func completeInTime(t *testing.T, words []string) result {
 	t.Helper()
+	const givesUpAfter = 3 * time.Second
+
 	for ctx := harness.Context(t); ; {
 		began := time.Now()
 		r := command(t, nil, append([]string{"__complete"}, words...)...)
-		if time.Since(began) < completeLimit {
+		if time.Since(began) < givesUpAfter {
 			return r
 		}
 		require.NoError(t, ctx.Err(), "completion always times out")

@@ -310,7 +310,9 @@ func (s *seen) race(line string, checkpoints ...string) result {
 
 // busyOwner returns enough checkpoints to win every race.
 func busyOwner() (checkpoints []string) {
-	for n := range maxRaces {
+	const races = 20 // after which a command gives up
+
+	for n := range races {
 		checkpoints = append(checkpoints, fmt.Sprintf(`{"sequence_number":7,"ahead":"7,0,1,%d"}`, n+1))
 	}
 

@@ -21,12 +21,15 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // marker is in every text that anonymous clients must not read.
@@ -69,7 +72,7 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 		"corrupt-value":  `{"sequence_number":"` + marker + `"}`,
 		"corrupt-name":   `{"` + marker + `":1,"` + marker + `":2}`,
 	} {
-		_, err := s.client.Put(t.Context(), defaultPrefix+"/local/fails/"+name+"/checkpoint/0", value)
+		_, err := s.client.Put(t.Context(), record.DefaultPrefix+"/local/fails/"+name+"/checkpoint/0", value)
 		require.NoError(t, err)
 		s.join(name, nil, nil, idle)
 	}
@@ -165,18 +168,18 @@ func (s *survey) join(
 	}
 	options.Logger = zap.New(zapcore.NewCore(
 		zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), zapcore.AddSync(log), zap.WarnLevel))
-	group, err := parseGroup("fails/" + name)
+	group, err := cli.ParseGroup("fails/" + name)
 	require.NoError(t, err)
 	store, err := etcdstore.New(t.Context(), s.client, &etcdstore.Options{LeaseTTL: s.ttl})
 	require.NoError(t, err)
 	options.Store = store
 	member, err := balancer.New(s.client, group, source, handler, options)
 	require.NoError(t, err)
-	a := &app{log: zap.NewNop()}
-	server, err := a.serveStatus(statusFlags{metricsAddr: "127.0.0.1:0"})
+	a := &cli.App{Log: zap.NewNop()}
+	server, err := a.ServeStatus(cli.StatusFlags{MetricsAddr: "127.0.0.1:0"})
 	require.NoError(t, err)
 	t.Cleanup(server.Close)
-	server.SetSource(memberStatus(member))
+	server.SetSource(status.Source{Metrics: member.Metrics(), Alive: member.Alive, Ready: member.Ready})
 	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) {
 		_ = member.Run(ctx)
 	}))
@@ -249,11 +252,11 @@ func (s *survey) crawl(name, path, text string) {
 // it, the marker appears only in fields that are confidential.
 func (s *survey) requireOnlyInErrorFields() {
 	s.t.Helper()
-	const last = defaultPrefix + "/end-of-the-test"
+	const last = record.DefaultPrefix + "/end-of-the-test"
 	_, err := s.client.Put(s.t.Context(), last, "")
 	require.NoError(s.t, err)
 	kinds := make(map[string]bool)
-	for response := range s.client.Watch(s.t.Context(), defaultPrefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
+	for response := range s.client.Watch(s.t.Context(), record.DefaultPrefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
 		require.NoError(s.t, response.Err())
 		for _, event := range response.Events {
 			key, value := string(event.Kv.Key), event.Kv.Value

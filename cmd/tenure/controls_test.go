@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,7 +9,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/redact"
 )
 
 const (
@@ -18,19 +16,6 @@ const (
 	controls        = "\x7f\u009b\u202e\u2066"
 	escapedControls = `\u007f\u009b\u202e\u2066`
 )
-
-func TestNewLogger_EscapesControls(t *testing.T) {
-	t.Parallel()
-	for _, format := range []string{formatConsole, formatJSON} {
-		var log bytes.Buffer
-		logger, err := newLogger(&log, format, "info", redact.Text)
-		require.NoError(t, err)
-
-		logger.Info("message "+controls, zap.String("request", "field "+controls))
-		require.Contains(t, log.String(), "message "+escapedControls)
-		require.Contains(t, log.String(), "field "+escapedControls)
-	}
-}
 
 func TestPeek_EscapesControls(t *testing.T) {
 	t.Parallel()

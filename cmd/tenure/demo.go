@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/demo"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -21,7 +22,7 @@ partitions moved and how many events were repeated after each change.
 The command verifies all results. Exit status 1 means that Tenure broke a guarantee, in which case
 the logs are kept. Exit status 130 means that you stopped the demo with q or Ctrl-C.`
 
-func (a *app) demoCommand() *cobra.Command {
+func demoCommand(a *cli.App) *cobra.Command {
 	var plain bool
 	command := &cobra.Command{
 		Use:   "demo",
@@ -29,12 +30,12 @@ func (a *app) demoCommand() *cobra.Command {
 		Long:  demoHelp,
 		RunE: func(command *cobra.Command, _ []string) error {
 			for _, flag := range []string{"dev", "endpoints"} {
-				if command.Flags().Changed(flag) && a.variables[flag] == "" {
+				if a.IsOnCommandLine(flag) {
 					return problem.Misuse("tenure demo starts its own etcd and does not use --"+flag, "Omit it.")
 				}
 			}
 
-			return a.demo(command.Context(), plain)
+			return runDemo(command.Context(), a, plain)
 		},
 	}
 
@@ -43,17 +44,17 @@ func (a *app) demoCommand() *cobra.Command {
 	return command
 }
 
-func (a *app) demo(ctx context.Context, plain bool) error {
-	config := demo.Config{Program: thisProgram(), Command: commandName(os.Args[0]), Output: a.stdout}
-	if terminal, ok := a.stdout.(screen.Terminal); ok && isTerminal(a.stdout) && !plain {
-		if kind, _ := a.lookup("TERM"); kind != "dumb" {
+func runDemo(ctx context.Context, a *cli.App, plain bool) error {
+	config := demo.Config{Program: cli.ThisProgram(), Command: commandName(os.Args[0]), Output: a.Stdout}
+	if terminal, ok := a.Stdout.(screen.Terminal); ok && cli.IsTerminal(a.Stdout) && !plain {
+		if kind, _ := a.Lookup("TERM"); kind != "dumb" {
 			config.Terminal = terminal
 		}
 	}
 
 	err := demo.Run(ctx, config)
 	if errors.Is(err, context.Canceled) {
-		return errStopped
+		return cli.ErrStopped
 	}
 
 	return err
@@ -67,6 +68,3 @@ func commandName(program string) string {
 
 	return program
 }
-
-// errStopped makes a command that was interrupted by a signal exit with status 130 and no message.
-var errStopped = errors.New("stopped by a signal")

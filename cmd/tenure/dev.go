@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/timelimit"
@@ -23,18 +24,18 @@ open in your browser cannot use it. Only this machine can reach it unless you ch
 All commands with --dev share this etcd, whether or not "tenure dev" is running. Its data is stored
 in --dev-dir. To start over, delete that directory.`
 
-func (a *app) devCommand() *cobra.Command {
+func devCommand(a *cli.App) *cobra.Command {
 	var listen string
 	command := &cobra.Command{
 		Use: "dev", Short: "Run a development etcd until you press Ctrl-C", Long: devHelp,
 		Example: "  tenure dev\n  tenure dev --listen localhost:12379",
 		RunE: func(command *cobra.Command, _ []string) error {
-			if command.Flags().Changed("endpoints") && a.variables["endpoints"] == "" {
+			if a.IsOnCommandLine("endpoints") {
 				return problem.Misuse("tenure dev starts its own etcd and does not use --endpoints",
 					"Omit it. To choose the address of the etcd, use --listen.")
 			}
 
-			return a.dev(command.Context(), listen)
+			return runDev(command.Context(), a, listen)
 		},
 	}
 
@@ -42,8 +43,8 @@ func (a *app) devCommand() *cobra.Command {
 	return command
 }
 
-func (a *app) dev(ctx context.Context, listen string) error {
-	if err := a.prepareDev(); err != nil {
+func runDev(ctx context.Context, a *cli.App, listen string) error {
+	if err := a.PrepareDev(); err != nil {
 		return err
 	}
 
@@ -60,14 +61,14 @@ func (a *app) dev(ctx context.Context, listen string) error {
 				". Otherwise choose another address with --listen.")}
 	}
 
-	etcd, err := devetcd.Open(ctx, a.etcd.DevDir, a.etcd.DevCommand, a.log)
+	etcd, err := devetcd.Open(ctx, a.Etcd.DevDir, a.Etcd.DevCommand, a.Log)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
 
 	// If standard output is blocked, we would never start to forward connections. etcd works without the message.
-	ready := fmt.Sprintf(devReady, version.Version, listen, a.etcd.DevDir)
-	timelimit.NewCalls(time.Second, nil).Do(func() { _, _ = fmt.Fprint(a.stdout, ready) })
+	ready := fmt.Sprintf(devReady, version.Version, listen, a.Etcd.DevDir)
+	timelimit.NewCalls(time.Second, nil).Do(func() { _, _ = fmt.Fprint(a.Stdout, ready) })
 	return errors.Join(etcd.Forward(ctx, listener), etcd.Close())
 }
 
@@ -82,16 +83,14 @@ A Go program connects with clientv3.Config{Endpoints: []string{"%[2]s"}}.
 Data is stored in %[3]s. To start over, delete that directory.
 `
 
-const devEtcdName = "dev-etcd"
-
 // devEtcdCommand returns the hidden command that --dev starts as a separate process.
-func (a *app) devEtcdCommand() *cobra.Command {
+func devEtcdCommand(a *cli.App) *cobra.Command {
 	command := &cobra.Command{
-		Use:    devEtcdName,
+		Use:    cli.DevEtcdName,
 		Short:  "Run the etcd of --dev until its last client has disconnected",
 		Hidden: true,
 		RunE: func(command *cobra.Command, args []string) error {
-			err := devetcd.Serve(command.Context(), args[0], a.devLinger)
+			err := devetcd.Serve(command.Context(), args[0], a.DevLinger)
 			if errors.Is(err, devetcd.ErrInUse) {
 				// Another command won the race to start etcd.
 				return nil
@@ -101,5 +100,5 @@ func (a *app) devEtcdCommand() *cobra.Command {
 		},
 	}
 
-	return a.takes(command, pathArgument("DIR"))
+	return a.Takes(command, cli.PathArgument("DIR"))
 }

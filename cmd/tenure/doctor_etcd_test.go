@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // examine runs "tenure doctor" on an etcd.
@@ -102,7 +103,7 @@ func TestCommands_IgnoreForeignKeys(t *testing.T) {
 		"/service/postgres/main/member/1":         `{"role":"primary"}`,
 		"/team/local/orders/billing/checkpoint/0": `{"sequence_number":1}`, // a fleet with a longer prefix
 	} {
-		_, err := client.Put(t.Context(), defaultPrefix+key, value)
+		_, err := client.Put(t.Context(), record.DefaultPrefix+key, value)
 		require.NoError(t, err)
 	}
 	found := examine(t, etcd)

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 )
 
 // No command with --dry-run writes to etcd or a container, grants a lease, or creates the folder of --dev. For links to
@@ -43,7 +45,7 @@ func TestCommands_DryRunHasNoEffect(t *testing.T) {
 		return found.Header.Revision, len(all.Leases)
 	}
 	revision, leases := state()
-	for _, of := range commandsOf((&app{lookup: os.LookupEnv}).rootCommand()) {
+	for _, of := range commandsOf(rootCommand(&cli.App{Lookup: os.LookupEnv})) {
 		if of.Flags().Lookup("dry-run") == nil {
 			continue
 		}

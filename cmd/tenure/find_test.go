@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -143,12 +144,12 @@ func TestGroupNames(t *testing.T) {
 		"NS.example/Orders/$Default": "ns.example/orders/$default",
 		"a%2Fb/c d":                  "local/a%2Fb/c%20d",
 	} {
-		got, err := parseGroup(text)
+		got, err := cli.ParseGroup(text)
 		require.NoError(t, err)
 		require.Equal(t, want, got.String())
 	}
 	for _, text := range []string{"", "orders", "a//b", "a/b/c/d", "%/b"} {
-		_, err := parseGroup(text)
+		_, err := cli.ParseGroup(text)
 		require.Error(t, err, text)
 	}
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 )
 
 func TestHelp_ShowsCommandsOnFirstScreen(t *testing.T) {
@@ -18,7 +20,7 @@ func TestHelp_ShowsCommandsOnFirstScreen(t *testing.T) {
 	}
 
 	// Only version, and cobra's help and completion, come later.
-	for _, of := range (&app{lookup: os.LookupEnv}).rootCommand().Commands() {
+	for _, of := range rootCommand(&cli.App{Lookup: os.LookupEnv}).Commands() {
 		if of.IsAvailableCommand() && of.Name() != "version" {
 			require.Contains(t, strings.Join(lines, "\n"), "\n  "+of.Name()+" ")
 		}
@@ -44,7 +46,7 @@ func TestHelp_ShowsSwitchesWithoutValues(t *testing.T) {
 	t.Parallel()
 
 	requests := [][]string{{}, {"--help"}, {"help"}, {"group"}, {"help", "run"}}
-	for _, of := range commandsOf((&app{lookup: os.LookupEnv}).rootCommand()) {
+	for _, of := range commandsOf(rootCommand(&cli.App{Lookup: os.LookupEnv})) {
 		requests = append(requests, append(strings.Fields(of.CommandPath())[1:], "--help"))
 	}
 

@@ -5,12 +5,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/signal"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -18,21 +16,14 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
-// Exit statuses listed in the help text. Package problem defines the others.
-const (
-	exitOK         = 0
-	exitBySignal   = 128 // plus the signal's number
-	exitBrokenPipe = 141 // as shells report a program killed by SIGPIPE
-)
-
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == guardName {
+	if len(os.Args) > 1 && os.Args[1] == cli.GuardName {
 		os.Exit(guard.Main(os.Args[2:], os.Stderr))
 	}
 
@@ -56,49 +47,34 @@ func closeInheritedOnExec() {
 }
 
 // run executes one command line and returns the exit status.
-func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
+func run(args []string, stdout, stderr io.Writer, lookup cli.LookupEnv) int {
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
 
-	a := &app{stdout: stdout, stderr: stderr, lookup: lookup, log: zap.NewNop()}
-	a.etcd.AuthFailures = &a.authFailures
+	a := &cli.App{Stdout: stdout, Stderr: stderr, Lookup: lookup, Log: zap.NewNop()}
+	a.Etcd.AuthFailures = &a.AuthFailures
 
-	root := a.rootCommand()
+	root := rootCommand(a)
 	root.SetArgs(args)
 
 	err := root.ExecuteContext(ctx)
 	switch {
 	case err == nil:
-		return exitOK
-	case errors.Is(err, errStopped):
-		return exitBySignal + int(syscall.SIGINT)
+		return cli.ExitOK
+	case errors.Is(err, cli.ErrStopped):
+		return cli.ExitBySignal + int(syscall.SIGINT)
 	case errors.Is(err, syscall.EPIPE):
-		return exitBrokenPipe
+		return cli.ExitBrokenPipe
 	}
 
-	if a.startup.serves {
+	if a.Startup.Serves {
 		// If standard error is a full pipe that is no longer read, the report would block and the process never exit.
-		timelimit.NewCalls(time.Second, nil).Do(func() { a.report(err) })
+		timelimit.NewCalls(time.Second, nil).Do(func() { a.Report(err) })
 	} else {
-		a.report(err)
+		a.Report(err)
 	}
 
 	return int(problem.KindOf(err))
-}
-
-// report prints why the command failed, as text or, with --log-format json, as a log line.
-func (a *app) report(err error) {
-	text := a.explainMisplaced(problem.Describe(err, a.connection()))
-	if a.logFormat == formatJSON {
-		a.log.Error("failed", zap.String("error", text))
-		return
-	}
-
-	// Errors from servers contain carriage returns and tabs, which Printable would garble.
-	text = strings.NewReplacer("\r\n", "\n", "\t", "  ").Replace(text)
-	for line := range strings.SplitSeq("tenure: "+text, "\n") {
-		_, _ = fmt.Fprintln(a.stderr, screen.Printable(line))
-	}
 }
 
 // duplicateWindow is how long after the first signal another one is treated as a duplicate. For example, timeout(1)
@@ -152,7 +128,7 @@ func untilSignal(parent context.Context) (ctx context.Context, stop func()) {
 					first = time.Now()
 					cancel()
 				} else if time.Since(first) > duplicateWindow {
-					os.Exit(exitBySignal + int(next.(syscall.Signal))) //nolint:forcetypeassert // All signals of package os are.
+					os.Exit(cli.ExitBySignal + int(next.(syscall.Signal))) //nolint:forcetypeassert // All signals of package os are.
 				}
 			case <-stopped.Done():
 				return

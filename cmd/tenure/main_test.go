@@ -22,18 +22,23 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Exit statuses that the help text lists.
 const (
-	exitFailure   = 1
-	exitUsage     = 2
-	exitEtcd      = 3
-	exitEventHubs = 4
-	exitNoExec    = 126
-	exitNotFound  = 127
+	exitOK         = 0
+	exitFailure    = 1
+	exitUsage      = 2
+	exitEtcd       = 3
+	exitEventHubs  = 4
+	exitNoExec     = 126
+	exitNotFound   = 127
+	exitBySignal   = 128
+	exitBrokenPipe = 141
 )
 
 // The test binary is also the command, for tests that start processes.
@@ -41,7 +46,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("TENURE_TEST_AS_WAITER") != "" {
 		waitForSignals()
 	}
-	helper := len(os.Args) > 1 && (os.Args[1] == devEtcdName || os.Args[1] == guardName)
+	helper := len(os.Args) > 1 && (os.Args[1] == cli.DevEtcdName || os.Args[1] == cli.GuardName)
 	if helper || os.Getenv("TENURE_TEST_AS_COMMAND") != "" {
 		main()
 	}
@@ -87,7 +92,7 @@ func TestHelp_OfSubcommandOmitsGlobalFlags(t *testing.T) {
 	require.Contains(t, command(t, nil, "--help").stdout, "--password-file file")
 
 	// All others only point to that list.
-	for _, of := range commandsOf((&app{lookup: os.LookupEnv}).rootCommand()) {
+	for _, of := range commandsOf(rootCommand(&cli.App{Lookup: os.LookupEnv})) {
 		r := command(t, nil, append(strings.Fields(of.CommandPath())[1:], "--help")...)
 		r.require(t, exitOK)
 		require.NotContains(t, r.stdout, "--password-file file", of.CommandPath())
@@ -101,7 +106,7 @@ func TestHelp_UsageAndVersion(t *testing.T) {
 		r := command(t, nil, args...)
 		r.require(t, exitOK)
 		require.Contains(t, r.stdout, "--endpoints")
-		require.NotContains(t, r.stdout, devEtcdName)
+		require.NotContains(t, r.stdout, cli.DevEtcdName)
 		require.NotContains(t, r.stdout, "dev-linger")
 		for line := range strings.Lines(r.stdout) {
 			require.LessOrEqual(t, len(strings.TrimRight(line, "\n")), 100, line)
@@ -130,7 +135,7 @@ func TestHelp_ExamplesAreValid(t *testing.T) {
 			collect(child)
 		}
 	}
-	root := func() *cobra.Command { return (&app{lookup: os.LookupEnv}).rootCommand() }
+	root := func() *cobra.Command { return rootCommand(&cli.App{Lookup: os.LookupEnv}) }
 	collect(root())
 	require.Greater(t, len(examples), 50)
 	for _, example := range examples {
@@ -158,7 +163,7 @@ func TestCommands_UsageErrors(t *testing.T) {
 		require(t, exitUsage, "--checkpoint-count must be at least 1, not 0",
 			"--ttl must be whole seconds, such as 2s, not 1.5s", "--owner-id must not be empty")
 	for _, prefix := range []string{"", "/", "//"} {
-		command(t, nil, "version", "--prefix", prefix).require(t, exitUsage, "--prefix must not be", defaultPrefix)
+		command(t, nil, "version", "--prefix", prefix).require(t, exitUsage, "--prefix must not be", record.DefaultPrefix)
 	}
 	command(t, hub, "consume", "--group", "orders/billing", "--endpoints", "localhost").
 		require(t, exitUsage, `--endpoints: "localhost" has no port; etcd's is usually 2379`)
@@ -173,7 +178,9 @@ func TestCommands_UsageErrors(t *testing.T) {
 		require(t, exitUsage, "no etcd endpoints")
 	command(t, nil, "consume", "--group", "orders/billing", "--connection-string-file", file+"x").
 		require(t, exitUsage, "cannot be read")
-	for _, flag := range connectionFlags() {
+	for _, flag := range []string{
+		"endpoints", "cacert", "cert", "key", "insecure-skip-tls-verify", "user", "password-file",
+	} {
 		value := "x"
 		if flag == "insecure-skip-tls-verify" {
 			value = "true"
@@ -200,25 +207,17 @@ func TestCommands_UsageErrors(t *testing.T) {
 }
 
 // prepared runs a command that only reads the global flags.
-func prepared(t *testing.T, environment map[string]string, args ...string) (*app, string, error) {
+func prepared(t *testing.T, environment map[string]string, args ...string) (*cli.App, string, error) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
-	a := &app{stdout: &stdout, stderr: &stderr, lookup: func(name string) (string, bool) {
+	a := &cli.App{Stdout: &stdout, Stderr: &stderr, Lookup: func(name string) (string, bool) {
 		value, ok := environment[name]
 		return value, ok
 	}}
-	root := a.rootCommand()
+	root := rootCommand(a)
 	root.SetArgs(append([]string{"version", "--log-level", "info"}, args...))
 	err := root.Execute()
 	return a, stderr.String(), err
-}
-
-func TestSecrets_WorkersGetNoPasswords(t *testing.T) {
-	t.Parallel()
-	kept := []string{"PATH=/bin", "TENURE_USER=ann", "EVENTHUB_CONNECTION_STRING=x"}
-	require.Equal(t, kept, withoutPasswords(append([]string{
-		"TENURE_PASSWORD=x", "ETCDCTL_PASSWORD=x", "ETCDCTL_USER=ann:x",
-	}, kept...)))
 }
 
 func TestFlags_EnvironmentPrecedence(t *testing.T) {
@@ -231,14 +230,14 @@ func TestFlags_EnvironmentPrecedence(t *testing.T) {
 	}
 	a, log, err := prepared(t, environment)
 	require.NoError(t, err)
-	require.Equal(t, []string{"a:1", "b:2"}, a.etcd.Endpoints)
-	require.Equal(t, "ca.pem", a.etcd.CACert)
-	require.Equal(t, "me", a.etcd.User)
-	require.Equal(t, "open-sesame", a.etcd.Password)
-	require.Equal(t, 3*time.Second, a.etcd.DialTimeout)
-	require.Equal(t, "/tenure/v1", a.etcd.Prefix)
-	require.True(t, a.etcd.InsecureSkipVerify)
-	require.False(t, a.etcd.Dev, "no variable sets --dev")
+	require.Equal(t, []string{"a:1", "b:2"}, a.Etcd.Endpoints)
+	require.Equal(t, "ca.pem", a.Etcd.CACert)
+	require.Equal(t, "me", a.Etcd.User)
+	require.Equal(t, "open-sesame", a.Etcd.Password)
+	require.Equal(t, 3*time.Second, a.Etcd.DialTimeout)
+	require.Equal(t, "/tenure/v1", a.Etcd.Prefix)
+	require.True(t, a.Etcd.InsecureSkipVerify)
+	require.False(t, a.Etcd.Dev, "no variable sets --dev")
 	require.Contains(t, log, "environment variable ignored, give --dev as a flag")
 	for _, variable := range []string{"TENURE_ENDPOINTS", "ETCDCTL_CACERT", "ETCDCTL_USER", "TENURE_DIAL_TIMEOUT"} {
 		require.Contains(t, log, variable)
@@ -248,41 +247,41 @@ func TestFlags_EnvironmentPrecedence(t *testing.T) {
 
 	a, log, err = prepared(t, environment, "--endpoints", "d:4", "--endpoints", "e:5", "--prefix", "/mine/")
 	require.NoError(t, err)
-	require.Equal(t, []string{"d:4", "e:5"}, a.etcd.Endpoints)
-	require.Equal(t, "/mine", a.etcd.Prefix)
+	require.Equal(t, []string{"d:4", "e:5"}, a.Etcd.Endpoints)
+	require.Equal(t, "/mine", a.Etcd.Prefix)
 	require.NotContains(t, log, "TENURE_ENDPOINTS")
 
 	a, _, err = prepared(t, environment, "--user", "you:too", "--password-file", password)
 	require.NoError(t, err)
-	require.Equal(t, password, a.etcd.PasswordFile)
-	require.Empty(t, a.etcd.Password, "a flag wins over the environment")
-	require.Equal(t, "you:too", a.etcd.User)
+	require.Equal(t, password, a.Etcd.PasswordFile)
+	require.Empty(t, a.Etcd.Password, "a flag wins over the environment")
+	require.Equal(t, "you:too", a.Etcd.User)
 	a, _, err = prepared(t, environment, "--user", "you:too")
 	require.NoError(t, err)
-	require.Equal(t, "open-sesame", a.etcd.Password)
-	require.Equal(t, "you:too", a.etcd.User)
+	require.Equal(t, "open-sesame", a.Etcd.Password)
+	require.Equal(t, "you:too", a.Etcd.User)
 	delete(environment, "ETCDCTL_PASSWORD")
 	a, log, err = prepared(t, environment, "--user", "you:pass:word")
 	require.NoError(t, err)
-	require.Equal(t, "you", a.etcd.User)
-	require.Equal(t, "pass:word", a.etcd.Password)
+	require.Equal(t, "you", a.Etcd.User)
+	require.Equal(t, "pass:word", a.Etcd.Password)
 	const visible = "other users of this machine can see the password"
 	require.Contains(t, log, visible)
 	require.NotContains(t, log, "pass:word")
 	environment["ETCDCTL_USER"] = "you:pass:word"
 	a, log, err = prepared(t, environment)
 	require.NoError(t, err)
-	require.Equal(t, "pass:word", a.etcd.Password)
+	require.Equal(t, "pass:word", a.Etcd.Password)
 	require.NotContains(t, log, visible, "only this user sees the environment")
 
 	dir := t.TempDir()
 	environment["TENURE_DEV_DIR"] = dir
 	a, log, err = prepared(t, environment, "--dev")
 	require.NoError(t, err)
-	require.Empty(t, a.etcd.Endpoints)
-	require.Empty(t, a.etcd.User)
-	require.Empty(t, a.etcd.CACert)
-	require.Equal(t, dir, a.etcd.DevDir)
+	require.Empty(t, a.Etcd.Endpoints)
+	require.Empty(t, a.Etcd.User)
+	require.Empty(t, a.Etcd.CACert)
+	require.Equal(t, dir, a.Etcd.DevDir)
 	require.Contains(t, log, `"because_of": "--dev"`)
 	require.Contains(t, log, "TENURE_ENDPOINTS")
 
@@ -301,12 +300,12 @@ func TestFlags_StrayWhitespaceAndQuotes(t *testing.T) {
 		"TENURE_USER": "ann\n", "TENURE_PASSWORD": " open-sesame\n",
 	}, "--cacert", " ca.pem")
 	require.NoError(t, err)
-	require.Equal(t, "/mine", a.etcd.Prefix)
-	require.Equal(t, []string{"a:1", "b:2", "c:3"}, a.etcd.Endpoints)
-	require.Equal(t, 3*time.Second, a.etcd.DialTimeout)
-	require.Equal(t, "ca.pem", a.etcd.CACert)
-	require.Equal(t, "ann", a.etcd.User)
-	require.Equal(t, " open-sesame", a.etcd.Password, "a password may begin with a space")
+	require.Equal(t, "/mine", a.Etcd.Prefix)
+	require.Equal(t, []string{"a:1", "b:2", "c:3"}, a.Etcd.Endpoints)
+	require.Equal(t, 3*time.Second, a.Etcd.DialTimeout)
+	require.Equal(t, "ca.pem", a.Etcd.CACert)
+	require.Equal(t, "ann", a.Etcd.User)
+	require.Equal(t, " open-sesame", a.Etcd.Password, "a password may begin with a space")
 
 	for name, value := range map[string]string{"TENURE_PREFIX": `"/mine"`, "TENURE_ENDPOINTS": "'a:1,b:2'"} {
 		_, _, err = prepared(t, map[string]string{name: value})

@@ -4,9 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"testing"
-	"time"
 
-	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -51,10 +49,4 @@ func TestRun_MemberRecordHasVersionAndHost(t *testing.T) {
 	require.Equal(t, "1.4.2", members[0].ProgramVersion)
 	require.Regexp(t, `-[a-z2-7]{12}$`, members[0].OwnerID)
 	require.Equal(t, host[:1], members[0].OwnerID[:1])
-
-	var given memberFlags
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	given.define(flags, os.LookupEnv, time.Second, "")
-	require.NoError(t, flags.Parse([]string{"--program-version", "1.5"}))
-	require.Equal(t, "1.5", given.ProgramVersion, "the flag overrides the variable")
 }

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/connect"
 )
@@ -67,7 +68,7 @@ func TestSecrets_NotShownWhenMisplaced(t *testing.T) {
 	}
 	hub := map[string]string{"EVENTHUB_CONNECTION_STRING": connectionString}
 	files := map[string]bool{"EVENTHUB_CONNECTION_STRING_FILE": true}
-	for _, of := range commandsOf((&app{lookup: os.LookupEnv}).rootCommand()) {
+	for _, of := range commandsOf(rootCommand(&cli.App{Lookup: os.LookupEnv})) {
 		of.InheritedFlags() // adds them to those of the command
 		of.Flags().VisitAll(func(flag *pflag.Flag) {
 			if flag.Name == "dev-dir" { // Each name is valid, because --dev creates the folder.
@@ -107,7 +108,7 @@ func commandsOf(parent *cobra.Command) (all []*cobra.Command) {
 	for _, child := range parent.Commands() {
 		if child.HasSubCommands() {
 			all = append(all, commandsOf(child)...)
-		} else if child.Runnable() && !slices.Contains([]string{"demo", "dev", devEtcdName, "man"}, child.Name()) {
+		} else if child.Runnable() && !slices.Contains([]string{"demo", "dev", cli.DevEtcdName, "man"}, child.Name()) {
 			all = append(all, child)
 		}
 	}

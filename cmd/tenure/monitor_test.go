@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // --allowed-hosts accepts only host names, and the monitor needs an address to listen on and an etcd.
@@ -41,7 +42,7 @@ func TestMonitor_StopsWithoutNetwork(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(secrets, "hub"),
 			[]byte(strings.Replace(connectionString, "localhost:1", hub.Addr().String(), 1)), 0o600))
 		_, err = etcdtest.NewClient(t, strings.Split(f.endpoints, ",")).Put(t.Context(),
-			defaultPrefix+"/127.0.0.1/orders/billing/checkpoint/0", `{"sequence_number":1}`)
+			record.DefaultPrefix+"/127.0.0.1/orders/billing/checkpoint/0", `{"sequence_number":1}`)
 		require.NoError(t, err)
 		etcd := faultproxy.New(t, strings.TrimPrefix(f.endpoints, "http://"))
 		f.endpoints = etcd.Addr()

@@ -2,6 +2,8 @@ package main
 
 import (
 	"encoding/json"
+	"os"
+	"os/user"
 	"slices"
 	"strings"
 	"syscall"
@@ -101,7 +103,7 @@ func TestCommands_ControlRunningFleet(t *testing.T) {
 			return replaced || strings.Contains(f.operate("partition list orders/billing -o json").stdout, reason)
 		}, time.Minute, 50*time.Millisecond, reason)
 	}
-	requireReason("reassigned from a: " + operator() + " asked for it: maintenance")
+	requireReason("reassigned from a: " + userAtHost(t) + " asked for it: maintenance")
 	f.operate("member uncordon orders/billing a").require(t, exitOK)
 	require.Eventually(t, balanced, time.Minute, 50*time.Millisecond)
 	requireReason(": the drain of a has ended")
@@ -167,4 +169,20 @@ func TestCommands_ZeroTimeoutDoesNotWait(t *testing.T) {
 	require.Equal(t, "partition 1 was not paused\n", s.command("partition", "resume", "orders/billing", "1").stdout)
 	require.Equal(t, "member pod-2 gets partitions again\nmember pod-10 was neither cordoned nor drained\n",
 		s.command("member", "uncordon", "orders/billing", "pod-2", "pod-10").stdout)
+}
+
+// userAtHost returns the name under which commands record this user's changes.
+func userAtHost(t *testing.T) string {
+	t.Helper()
+
+	host, err := os.Hostname()
+	require.NoError(t, err)
+
+	// A container can run with a user ID that has no name.
+	current, err := user.Current()
+	if err != nil {
+		return "unknown@" + host
+	}
+
+	return current.Username + "@" + host
 }

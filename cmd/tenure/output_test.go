@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
@@ -140,8 +141,8 @@ func TestOutput_WatchPrintsChanges(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		out := &testkit.Output{}
-		a := &app{stdout: out, stderr: os.Stderr, lookup: func(string) (string, bool) { return "", false }}
-		root := a.rootCommand()
+		a := &cli.App{Stdout: out, Stderr: os.Stderr, Lookup: func(string) (string, bool) { return "", false }}
+		root := rootCommand(a)
 		root.SetArgs(append(strings.Fields(args), "--endpoints", s.endpoints))
 		ended := make(chan error, 1)
 		go func() { ended <- root.ExecuteContext(ctx) }()

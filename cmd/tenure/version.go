@@ -12,14 +12,15 @@ import (
 	"github.com/spf13/cobra/doc"
 	etcdversion "go.etcd.io/etcd/api/v3/version"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
-func (a *app) versionCommand() *cobra.Command {
+func versionCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Print the versions of Tenure, its etcd and Go",
-		RunE:  func(*cobra.Command, []string) error { return a.print(versionText()) },
+		RunE:  func(*cobra.Command, []string) error { return a.Print(versionText()) },
 	}
 }
 
@@ -40,7 +41,7 @@ func versionText() string {
 func ownVersion() string { return cmp.Or(identity.Version(), "(unknown)") }
 
 // manCommand writes the man pages for a release. It is hidden, since only packagers need it.
-func (a *app) manCommand() *cobra.Command {
+func manCommand(a *cli.App) *cobra.Command {
 	command := &cobra.Command{
 		Use: "man", Short: "Write a man page for each command into a directory", Hidden: true,
 		RunE: func(command *cobra.Command, args []string) error {
@@ -70,7 +71,7 @@ func (a *app) manCommand() *cobra.Command {
 		},
 	}
 
-	return a.takes(command, pathArgument("DIR"))
+	return a.Takes(command, cli.PathArgument("DIR"))
 }
 
 // keepLayout indents the help texts to preserve their line breaks in man pages. The pages are converted from Markdown,

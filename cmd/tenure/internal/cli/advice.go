@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"os"
@@ -8,15 +8,15 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 )
 
-// connection returns the flags that an advised command needs to reach the same etcd and prefix as this one. It omits
-// those that came from the environment, which the pasted command shares, and those that may contain a secret.
-func (a *app) connection() (flags []string) {
+// ConnectionArgs returns the flags that an advised command needs to reach the same etcd and prefix as this one. It
+// omits those that came from the environment, which the pasted command shares, and those that may contain a secret.
+func (a *App) ConnectionArgs() (flags []string) {
 	for _, name := range append(connectionFlags(), "dev", "dev-dir", "prefix") {
 		flag := a.globalFlags.Lookup(name)
 		value := flag.Value.String()
 
 		switch {
-		case !flag.Changed, a.variables[name] != "", maybeSecret(name, value):
+		case !a.IsOnCommandLine(name), maybeSecret(name, value):
 		case flag.Value.Type() == "bool":
 			flags = append(flags, strings.TrimSuffix("--"+name+"="+value, "=true"))
 		case name == "user":
@@ -30,7 +30,7 @@ func (a *app) connection() (flags []string) {
 	return flags
 }
 
-// maybeSecret reports whether a flag may hold a password or a key instead of an address or a path. [app.hide] does not
+// maybeSecret reports whether a flag may hold a password or a key instead of an address or a path. [App.hide] does not
 // suffice, because errors in the arguments are reported before it knows the [misplaced] settings.
 func maybeSecret(flag, value string) bool {
 	if slices.Contains(pathFlags(), flag) {
@@ -41,7 +41,7 @@ func maybeSecret(flag, value string) bool {
 	return flag == "endpoints" && strings.Contains(value, "@")
 }
 
-// newPage returns an empty page of the given width, whose advised commands can be pasted.
-func (a *app) newPage(width int) *inspect.Page {
-	return &inspect.Page{Width: width, Connection: a.connection()}
+// NewPage returns an empty page of the given width, whose advised commands can be pasted.
+func (a *App) NewPage(width int) *inspect.Page {
+	return &inspect.Page{Width: width, Connection: a.ConnectionArgs()}
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"cmp"
@@ -12,70 +12,53 @@ import (
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
-// lookupEnv is [os.LookupEnv].
-type lookupEnv func(name string) (string, bool)
+// LookupEnv is [os.LookupEnv].
+type LookupEnv func(name string) (string, bool)
 
-func (lookup lookupEnv) get(name string) string { return connect.Environment(lookup).Get(name) }
+// Get returns the value of a variable, see [connect.Environment.Get].
+func (lookup LookupEnv) Get(name string) string { return connect.Environment(lookup).Get(name) }
 
-func (lookup lookupEnv) find(flag string) (name, value string) {
+// Find returns the variable that sets a flag, and its value. Both are empty if there is none.
+func (lookup LookupEnv) Find(flag string) (name, value string) {
 	return connect.Environment(lookup).Find(flag)
 }
 
-// deploymentFlags returns the flags of run and consume that can be set through the same environment variables as in Go
-// programs. The chart uses these variables, so it does not need to know which program it runs.
-func deploymentFlags() []string { return []string{"owner-id", "ttl", "drain-timeout", "metrics-addr"} }
+// ListValue is a flag with several values, separated by commas or line breaks.
+type ListValue struct {
+	// All receives the values. What it holds initially is the default.
+	All *[]string
 
-// withoutDeployment removes the variables for [deploymentFlags]. Otherwise a worker that uses Tenure itself would
-// inherit this process's owner ID and port.
-func withoutDeployment(environment []string) []string {
-	return slices.DeleteFunc(environment, func(variable string) bool {
-		return slices.ContainsFunc(deploymentFlags(), func(flag string) bool {
-			return strings.HasPrefix(variable, connect.Variables(flag)[0]+"=")
-		})
-	})
-}
-
-// withoutPasswords removes the variables that contain etcd's password. Workers do not need it, and might write their
-// environment to a log or a crash report.
-func withoutPasswords(environment []string) []string {
-	return slices.DeleteFunc(environment, func(variable string) bool {
-		name, value, _ := strings.Cut(variable, "=")
-		isUserWithPassword := slices.Contains(connect.Variables("user"), name) && strings.Contains(value, ":")
-		return slices.Contains(connect.Variables("password"), name) || isUserWithPassword
-	})
-}
-
-// listValue is a flag with several values, separated by commas or line breaks.
-type listValue struct {
-	all   *[]string
 	given bool
 }
 
-func (l *listValue) String() string {
-	if l.all == nil {
+// String returns the values, separated by commas.
+func (l *ListValue) String() string {
+	if l.All == nil {
 		return ""
 	}
 
-	return strings.Join(*l.all, ",")
+	return strings.Join(*l.All, ",")
 }
 
-func (l *listValue) Type() string { return "list" }
+// Type returns the name of the type for help texts.
+func (l *ListValue) Type() string { return "list" }
 
-func (l *listValue) Set(text string) error {
+// Set adds the values of one occurrence of the flag.
+func (l *ListValue) Set(text string) error {
 	// The first value replaces the default, and further ones are added.
 	if !l.given {
-		*l.all = nil
+		*l.All = nil
 		l.given = true
 	}
 
-	*l.all = append(*l.all, connect.SplitList(text)...)
+	*l.All = append(*l.All, connect.SplitList(text)...)
 	return nil
 }
 
 // trimFlags trims white space from flag values. It rejects values in quotation marks, which a shell would have removed
 // but a manifest or an environment file may keep.
-func (a *app) trimFlags(flags *pflag.FlagSet) error {
-	var p problems
+func (a *App) trimFlags(flags *pflag.FlagSet) error {
+	var p Problems
 	flags.VisitAll(func(flag *pflag.Flag) {
 		text := flag.Value.String()
 		switch {
@@ -93,30 +76,30 @@ func (a *app) trimFlags(flags *pflag.FlagSet) error {
 			return
 		}
 
-		p.wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; remove them",
+		p.Wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; remove them",
 			cmp.Or(a.variables[flag.Name], "--"+flag.Name))
 	})
 
-	return p.err()
+	return p.Err()
 }
 
 // readEnvironment fills in unset flags from environment variables, and returns the variables that were ignored because
 // of --dev. No variable sets --dev itself, so the command line always shows whether the development etcd is used.
-func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err error) {
+func (a *App) readEnvironment(command *cobra.Command) (ignored []string, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlagSet(command.Root().PersistentFlags())
-	for _, name := range a.startup.variables {
+	for _, name := range a.Startup.Variables {
 		flags.AddFlag(command.Flags().Lookup(name))
 	}
 
 	a.variables = make(map[string]string)
-	var p problems
+	var p Problems
 	flags.VisitAll(func(flag *pflag.Flag) {
-		name, value := a.lookup.find(flag.Name)
-		excluded := a.etcd.Dev && slices.Contains(connectionFlags(), flag.Name)
+		name, value := a.Lookup.Find(flag.Name)
+		excluded := a.Etcd.Dev && slices.Contains(connectionFlags(), flag.Name)
 		switch {
 		case flag.Changed:
-			p.wantf(!excluded, "--dev and --%s are mutually exclusive; --dev uses its own etcd", flag.Name)
+			p.Wantf(!excluded, "--dev and --%s are mutually exclusive; --dev uses its own etcd", flag.Name)
 		case name == "":
 			// No variable is set for this flag.
 		case flag.Name == "dev":
@@ -125,11 +108,11 @@ func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err err
 			ignored = append(ignored, name)
 		case flags.Set(flag.Name, value) != nil:
 			// The flag package's error quotes the value, which may contain a password.
-			p.addf("the environment variable %s is not a valid %s for --%s", name, flag.Value.Type(), flag.Name)
+			p.Addf("the environment variable %s is not a valid %s for --%s", name, flag.Value.Type(), flag.Name)
 		default:
 			a.variables[flag.Name] = name
 		}
 	})
 
-	return ignored, p.err()
+	return ignored, p.Err()
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"fmt"
@@ -6,16 +6,16 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
-	"golang.org/x/term"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/loglimit"
 )
 
+// The values of --log-format.
 const (
 	formatConsole = "console"
-	formatJSON    = "json"
+	FormatJSON    = "json"
 )
 
 // newLogger returns a logger that writes to w, in color if w is a terminal. hide removes secrets from each line.
@@ -31,13 +31,13 @@ func newLogger(w io.Writer, format, level string, hide func(string) string) (*za
 	encoding.EncodeDuration = zapcore.StringDurationEncoder
 	var encoder zapcore.Encoder
 	switch format {
-	case formatJSON:
+	case FormatJSON:
 		encoder = zapcore.NewJSONEncoder(encoding)
 	case formatConsole:
 		encoding.EncodeTime = zapcore.TimeEncoderOfLayout("15:04:05.000")
 		encoding.EncodeLevel = zapcore.CapitalLevelEncoder
 		encoding.ConsoleSeparator = " "
-		if isTerminal(w) {
+		if IsTerminal(w) {
 			encoding.EncodeLevel = zapcore.CapitalColorLevelEncoder
 		}
 
@@ -63,20 +63,4 @@ func (s sanitizer) Write(line []byte) (int, error) {
 	}
 
 	return len(line), nil
-}
-
-func isTerminal(w io.Writer) bool {
-	file, ok := w.(interface{ Fd() uintptr })
-	return ok && term.IsTerminal(int(file.Fd()))
-}
-
-// widthOf returns the width of a terminal, or 0 for anything else.
-func widthOf(w io.Writer) int {
-	if file, ok := w.(interface{ Fd() uintptr }); ok {
-		if width, _, err := term.GetSize(int(file.Fd())); err == nil {
-			return width
-		}
-	}
-
-	return 0
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"cmp"
@@ -31,7 +31,7 @@ func fileVariables() []string {
 }
 
 // findMisplaced records the path settings whose file does not exist.
-func (a *app) findMisplaced(flags *pflag.FlagSet) {
+func (a *App) findMisplaced(flags *pflag.FlagSet) {
 	flags.VisitAll(func(flag *pflag.Flag) {
 		if slices.Contains(pathFlags(), flag.Name) {
 			a.checkPath(cmp.Or(a.variables[flag.Name], "--"+flag.Name), flag.Value.String())
@@ -39,7 +39,7 @@ func (a *app) findMisplaced(flags *pflag.FlagSet) {
 	})
 
 	for _, name := range fileVariables() {
-		a.checkPath(name, a.lookup.get(name))
+		a.checkPath(name, a.Lookup.Get(name))
 	}
 
 	// If one value contains another and we replaced the shorter one first, the rest of the longer one would be shown.
@@ -47,7 +47,7 @@ func (a *app) findMisplaced(flags *pflag.FlagSet) {
 }
 
 // checkPath records a setting as misplaced, unless its value is the path of something that exists.
-func (a *app) checkPath(name, value string) {
+func (a *App) checkPath(name, value string) {
 	if _, err := os.Stat(value); err == nil {
 		return
 	}
@@ -66,7 +66,7 @@ func (a *app) checkPath(name, value string) {
 }
 
 // hide removes secrets from the text of an error or a log line.
-func (a *app) hide(text string) string {
+func (a *App) hide(text string) string {
 	for _, m := range a.misplaced {
 		text = strings.ReplaceAll(text, m.value, m.name)
 	}
@@ -76,7 +76,7 @@ func (a *app) hide(text string) string {
 
 // explainMisplaced removes secrets from an error's text, and adds a note if it contained the value of a misplaced
 // setting.
-func (a *app) explainMisplaced(text string) string {
+func (a *App) explainMisplaced(text string) string {
 	hidden := a.hide(text)
 	for _, m := range a.misplaced {
 		if strings.Contains(text, m.value) {

@@ -1,9 +1,6 @@
-package main
+package cli
 
 import (
-	"context"
-
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/pflag"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
@@ -12,54 +9,45 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-// statusFlags are the flags of commands that serve metrics and probes.
-type statusFlags struct {
-	metricsAddr  string
+// StatusFlags are the flags of commands that serve metrics and probes.
+type StatusFlags struct {
+	// MetricsAddr is the address to listen on. If it is empty, nothing is served.
+	MetricsAddr string
+
 	allowedHosts []string
 }
 
-func (f *statusFlags) define(flags *pflag.FlagSet, address, usage string) {
-	flags.StringVar(&f.metricsAddr, "metrics-addr", address, usage)
-	flags.Var(&listValue{all: &f.allowedHosts}, "allowed-hosts",
+// Define adds the flags to a command. address and usage are the default and the help text of --metrics-addr.
+func (f *StatusFlags) Define(flags *pflag.FlagSet, address, usage string) {
+	flags.StringVar(&f.MetricsAddr, "metrics-addr", address, usage)
+	flags.Var(&ListValue{All: &f.allowedHosts}, "allowed-hosts",
 		"additional host `names` that clients use to reach --metrics-addr, such as an ingress's, separated by commas "+
 			"(always allowed: IP addresses, localhost, this machine's name, and NAME.NAMESPACE.svc in a cluster)")
 }
 
-func (f *statusFlags) check(p *problems) {
+// Check adds the mistakes in the flags to p.
+func (f *StatusFlags) Check(p *Problems) {
 	for _, host := range f.allowedHosts {
-		p.wantf(validate.IsHostPattern(host),
+		p.Wantf(validate.IsHostPattern(host),
 			"--allowed-hosts must be host names without a port, such as tenure.example.com, not %q", host)
 	}
 
-	if f.metricsAddr == "" {
-		p.only("for --metrics-addr", "allowed-hosts")
+	if f.MetricsAddr == "" {
+		p.Only("for --metrics-addr", "allowed-hosts")
 	}
 }
 
-// serveStatus serves metrics and probes. It returns nil if the address is empty.
-func (a *app) serveStatus(f statusFlags) (*status.Server, error) {
-	if f.metricsAddr == "" {
+// ServeStatus serves metrics and probes. It returns nil if the address is empty.
+func (a *App) ServeStatus(f StatusFlags) (*status.Server, error) {
+	if f.MetricsAddr == "" {
 		return nil, nil //nolint:nilnil // A nil server is valid.
 	}
 
-	server, err := status.Listen(f.metricsAddr, f.allowedHosts, &a.authFailures, a.log.Named("status"))
+	server, err := status.Listen(f.MetricsAddr, f.allowedHosts, &a.AuthFailures, a.Log.Named("status"))
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--metrics-addr", Err: err,
 			Do: advice.Text("Use a free local address, such as localhost:9090, or :9090 for all interfaces.")}
 	}
 
 	return server, nil
-}
-
-// runnable is a balancer.Member, a consumer or a job.
-type runnable interface {
-	Run(ctx context.Context) error
-	Ready() error
-	Alive(ctx context.Context) error
-	Metrics() prometheus.Collector
-}
-
-// memberStatus returns the source for a member's status server.
-func memberStatus(member runnable) status.Source {
-	return status.Source{Metrics: member.Metrics(), Alive: member.Alive, Ready: member.Ready}
 }

@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/consumer"
@@ -91,7 +92,8 @@ const consumeExamples = `  # Print the events of the event hub orders. All proce
   # Append events in a third terminal
   while sleep 1; do for i in 1 2 3 4; do date >> orders/$i; done; done`
 
-func (a *app) consumeCommand() *cobra.Command {
+// Consume returns the command "tenure consume".
+func Consume(a *cli.App) *cobra.Command {
 	var f consumeFlags
 	command := &cobra.Command{
 		Use:     "consume",
@@ -99,45 +101,45 @@ func (a *app) consumeCommand() *cobra.Command {
 		Long:    consumeHelp,
 		Example: consumeExamples,
 
-		PersistentPreRunE: a.startAs(startup{serves: true, hasOutput: true, variables: deploymentFlags()}),
+		PersistentPreRunE: a.StartAs(cli.Startup{Serves: true, HasOutput: true, Variables: deploymentFlags()}),
 		RunE: func(command *cobra.Command, _ []string) error {
 			if err := f.check(command.Flags().Changed); err != nil {
 				return err
 			}
 
 			if f.exitAtEnd {
-				return a.consumeToEnd(command.Context(), f)
+				return consumeToEnd(command.Context(), a, f)
 			}
 
-			return a.consume(command.Context(), f, nil)
+			return runConsume(command.Context(), a, f, nil)
 		},
 	}
 
-	f.define(command.Flags(), a.lookup)
+	f.define(command.Flags(), a.Lookup)
 	return command
 }
 
-func (a *app) consume(ctx context.Context, f consumeFlags, onRemaining func(partitions int, events int64)) error {
+func runConsume(ctx context.Context, a *cli.App, f consumeFlags, onRemaining func(partitions int, events int64)) error {
 	stream, err := f.source.Open(consume.Request{
 		Group: f.group, TrustedNamespace: f.group.Namespace,
-		OwnerID: f.owner(), From: f.position, Lookup: a.lookup.get, Log: a.log,
+		OwnerID: f.owner(), From: f.position, Lookup: a.Lookup.Get, Log: a.Log,
 	})
 	if err != nil {
 		return err
 	}
-	defer closeStream(stream)
+	defer cli.CloseStream(stream)
 
 	bufferBytes := int64(f.buffer) << 20
-	a.tuneGC(bufferBytes)
+	tuneGC(a, bufferBytes)
 
-	statusServer, err := a.serveStatus(f.statusFlags)
+	statusServer, err := a.ServeStatus(f.StatusFlags)
 	if err != nil {
 		return err
 	}
 	defer statusServer.Close()
 
-	etcd, err := a.openStore(ctx, f.LeaseTTL)
-	if errors.Is(err, errStopped) {
+	etcd, err := openStore(ctx, a, f.LeaseTTL)
+	if errors.Is(err, cli.ErrStopped) {
 		// A signal is the normal end of this command.
 		return nil
 	}
@@ -148,10 +150,10 @@ func (a *app) consume(ctx context.Context, f consumeFlags, onRemaining func(part
 
 	var onResume func(tenure.Group, int)
 	if f.hasFrom {
-		onResume = a.logUnusedFrom
+		onResume = func(group tenure.Group, checkpoints int) { logUnusedFrom(a, group, checkpoints) }
 	}
 
-	f.consumer.Options = f.options(a.log)
+	f.consumer.Options = f.options(a.Log)
 	f.consumer.BufferBytes = bufferBytes
 	err = stream.Consume(ctx, consume.Config{
 		Options:         f.consumer,
@@ -165,27 +167,27 @@ func (a *app) consume(ctx context.Context, f consumeFlags, onRemaining func(part
 		OnMember: func(member consume.Runner) {
 			statusServer.SetSource(memberStatus(member))
 		},
-		Output: a.stdout,
-		Log:    a.log,
+		Output: a.Stdout,
+		Log:    a.Log,
 	})
 
 	return explainMember(etcd.finish(ctx, err))
 }
 
 // logUnusedFrom tells a user who wants to replay events that --from does not do that.
-func (a *app) logUnusedFrom(group tenure.Group, checkpoints int) {
+func logUnusedFrom(a *cli.App, group tenure.Group, checkpoints int) {
 	reset := shell.Command("tenure checkpoint reset", group.String()).With("--all", "--to", "POSITION", "--force")
 
-	a.log.Log(a.noticeLevel(), "--from has no effect on partitions that have checkpoints",
+	a.Log.Log(noticeLevel(a), "--from has no effect on partitions that have checkpoints",
 		zap.Int("partitions", checkpoints), zap.String("remedy", "to replay or skip events: "+reset.String()))
 }
 
 // tuneGC makes garbage collection less frequent while the heap is small. Nearly all garbage is events that were just
 // printed, and with the default settings collecting them takes a fifth of the CPU time. Setting GOGC or GOMEMLIMIT
 // disables the tuning.
-func (a *app) tuneGC(buffer int64) {
-	_, hasPercent := a.lookup("GOGC")
-	_, hasLimit := a.lookup("GOMEMLIMIT")
+func tuneGC(a *cli.App, buffer int64) {
+	_, hasPercent := a.Lookup("GOGC")
+	_, hasLimit := a.Lookup("GOMEMLIMIT")
 	if !hasPercent && !hasLimit {
 		debug.SetGCPercent(400)
 		debug.SetMemoryLimit(2*buffer + 128<<20)
@@ -229,7 +231,7 @@ type consumeFlags struct {
 	skipUndecodable, shareGroup, exclusive, exitAtEnd bool
 }
 
-func (f *consumeFlags) define(flags *pflag.FlagSet, lookup lookupEnv) {
+func (f *consumeFlags) define(flags *pflag.FlagSet, lookup cli.LookupEnv) {
 	f.source.Define(flags, "eventhubs", "the stream")
 	f.memberFlags.define(flags, lookup, defaults.DrainTimeout,
 		"time to print and checkpoint the current events of a partition that moves")
@@ -255,24 +257,24 @@ func (f *consumeFlags) define(flags *pflag.FlagSet, lookup lookupEnv) {
 
 // check returns an error with all mistakes in the flags.
 func (f *consumeFlags) check(given func(flag string) bool) error {
-	p := &problems{given: given}
+	p := &cli.Problems{Given: given}
 	f.memberFlags.check(p)
 
 	var err error
 	f.hasFrom = given("from")
 	f.position, err = consume.ParsePosition(f.from)
-	p.wantf(err == nil, "--from: %w", err)
-	p.wantf(err != nil || f.position.Earliest != nil || f.source.IsHub(),
+	p.Wantf(err == nil, "--from: %w", err)
+	p.Wantf(err != nil || f.position.Earliest != nil || f.source.IsHub(),
 		"--from %s is only for --source eventhubs; files start at their first line", f.from)
-	p.wantf(f.BalanceBy == balancer.ByLoad || f.BalanceBy == balancer.ByCount,
+	p.Wantf(f.BalanceBy == balancer.ByLoad || f.BalanceBy == balancer.ByCount,
 		"--balance-by must be load or count, not %q", f.BalanceBy)
-	p.wantf(!f.exclusive || f.source.IsHub(), "--exclusive is only for --source eventhubs")
-	p.wantf(f.buffer > 0, "--buffer must be at least 1, not %d", f.buffer)
+	p.Wantf(!f.exclusive || f.source.IsHub(), "--exclusive is only for --source eventhubs")
+	p.Wantf(f.buffer > 0, "--buffer must be at least 1, not %d", f.buffer)
 
 	count := f.consumer.CheckpointCount
 	interval := f.CheckpointInterval
-	p.wantf(count > 0, "--checkpoint-count must be at least 1, not %d", count)
-	p.wantf(interval > 0, "--checkpoint-interval must be above 0, not %v", interval)
+	p.Wantf(count > 0, "--checkpoint-count must be at least 1, not %d", count)
+	p.Wantf(interval > 0, "--checkpoint-interval must be above 0, not %v", interval)
 
-	return p.err()
+	return p.Err()
 }

@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"context"
@@ -8,20 +8,21 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/consumer"
 )
 
 // consumeToEnd is "tenure consume --exit-at-end".
-func (a *app) consumeToEnd(ctx context.Context, f consumeFlags) error {
+func consumeToEnd(ctx context.Context, a *cli.App, f consumeFlags) error {
 	// If the events went to the terminal too, they would bury the progress.
-	showsProgress := isTerminal(a.stderr) && !isTerminal(a.stdout)
+	showsProgress := cli.IsTerminal(a.Stderr) && !cli.IsTerminal(a.Stdout)
 
 	var progress endProgress
-	err := a.consume(ctx, f, func(partitions int, events int64) {
+	err := runConsume(ctx, a, f, func(partitions int, events int64) {
 		if line := progress.update(partitions, events); line != "" && showsProgress {
-			a.notef("%s", line)
+			a.Notef("%s", line)
 		}
 	})
 
@@ -48,7 +49,7 @@ func (a *app) consumeToEnd(ctx context.Context, f consumeFlags) error {
 }
 
 func stoppedBeforeEnd(what string) error {
-	return &problem.Error{Kind: exitBySignal + problem.Kind(syscall.SIGINT), What: what,
+	return &problem.Error{Kind: cli.ExitBySignal + problem.Kind(syscall.SIGINT), What: what,
 		Do: advice.Text("Run the same command again. It continues at the checkpoints.")}
 }
 

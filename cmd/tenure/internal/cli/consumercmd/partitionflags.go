@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"slices"
@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 )
 
 // partitionFlags are the flags that list a group's partitions.
@@ -16,23 +18,23 @@ type partitionFlags struct {
 
 func (f *partitionFlags) definePartitions(flags *pflag.FlagSet) {
 	flags.IntVar(&f.partitions, "partitions", 0, "number of partitions; their IDs are 0, 1, 2, ...")
-	flags.Var(&listValue{all: &f.partitionIDs}, "partition-ids",
+	flags.Var(&cli.ListValue{All: &f.partitionIDs}, "partition-ids",
 		"`ids` of the partitions, separated by commas, instead of --partitions")
 }
 
 // checkPartitions requires exactly one of the flags.
-func (f *partitionFlags) checkPartitions(p *problems) {
+func (f *partitionFlags) checkPartitions(p *cli.Problems) {
 	switch {
-	case p.given("partitions") && p.given("partition-ids"):
-		p.addf("--partitions and --partition-ids are mutually exclusive; omit one of them")
-	case p.given("partition-ids"):
+	case p.Given("partitions") && p.Given("partition-ids"):
+		p.Addf("--partitions and --partition-ids are mutually exclusive; omit one of them")
+	case p.Given("partition-ids"):
 		sorted := slices.Sorted(slices.Values(f.partitionIDs))
 		hasEmpty := len(sorted) == 0 || sorted[0] == ""
 		hasDuplicates := len(slices.Compact(sorted)) != len(f.partitionIDs)
-		p.wantf(!hasEmpty && !hasDuplicates,
+		p.Wantf(!hasEmpty && !hasDuplicates,
 			"--partition-ids must be IDs separated by commas, each given once, not %q", strings.Join(f.partitionIDs, ","))
 	default:
-		p.wantf(f.partitions > 0 && f.partitions <= maxPartitions,
+		p.Wantf(f.partitions > 0 && f.partitions <= maxPartitions,
 			"--partitions must be from 1 to %d, not %d", maxPartitions, f.partitions)
 	}
 }

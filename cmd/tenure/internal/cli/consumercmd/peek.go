@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/internal/identity"
 )
@@ -46,7 +47,8 @@ const peekExamples = `  # Print the last 10 events of each partition of the even
   # Print the lines of a directory's files, and wait for more
   tenure peek --source files:./orders --follow`
 
-func (a *app) peekCommand() *cobra.Command {
+// Peek returns the command "tenure peek".
+func Peek(a *cli.App) *cobra.Command {
 	var f peekFlags
 	command := &cobra.Command{
 		Use: "peek", Short: "Print events without consuming them", Long: peekHelp, Example: peekExamples,
@@ -56,7 +58,7 @@ func (a *app) peekCommand() *cobra.Command {
 				return err
 			}
 
-			return a.peek(command.Context(), f)
+			return runPeek(command.Context(), a, f)
 		},
 	}
 
@@ -64,22 +66,22 @@ func (a *app) peekCommand() *cobra.Command {
 	return command
 }
 
-func (a *app) peek(ctx context.Context, f peekFlags) error {
+func runPeek(ctx context.Context, a *cli.App, f peekFlags) error {
 	stream, err := f.source.Open(consume.Request{
 		Group: f.group, TrustedNamespace: f.group.Namespace,
-		OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.lookup.get, Log: a.log,
+		OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.Lookup.Get, Log: a.Log,
 	})
 	if err != nil {
 		return err
 	}
-	defer closeStream(stream)
+	defer cli.CloseStream(stream)
 
-	err = stream.Peek(ctx, a.stdout, f.window)
+	err = stream.Peek(ctx, a.Stdout, f.window)
 	if f.window.Follow {
-		return unlessEnded(ctx, err)
+		return cli.UnlessEnded(ctx, err)
 	}
 
-	return stopped(ctx, err)
+	return cli.Stopped(ctx, err)
 }
 
 // peekFlags are the flags of "tenure peek".
@@ -96,7 +98,7 @@ func (f *peekFlags) define(flags *pflag.FlagSet) {
 	f.source.Define(flags, "eventhubs", "the stream")
 	flags.StringVar(&f.groupText, "group", "",
 		"`hub/group`, the event hub and the consumer group to read through, or namespace/hub/group")
-	flags.Var(&listValue{all: &f.window.Partitions}, "partition",
+	flags.Var(&cli.ListValue{All: &f.window.Partitions}, "partition",
 		"print only these `partitions`, separated by commas (default: all)")
 	flags.StringVar(&f.from, "from", "earliest",
 		"where each partition starts: earliest, latest, offset:N, sequence:N or a time (RFC 3339)")
@@ -107,20 +109,20 @@ func (f *peekFlags) define(flags *pflag.FlagSet) {
 
 // check returns an error with all mistakes in the flags.
 func (f *peekFlags) check(given func(flag string) bool) error {
-	p := &problems{given: given}
+	p := &cli.Problems{Given: given}
 	var err error
 	if given("group") {
-		f.group, err = parseGroup(f.groupText)
-		p.wantf(err == nil, "--group must be hub/group or namespace/hub/group, such as orders/support, not %q%s",
-			f.groupText, shellExpansionHint(f.groupText))
+		f.group, err = cli.ParseGroup(f.groupText)
+		p.Wantf(err == nil, "--group must be hub/group or namespace/hub/group, such as orders/support, not %q%s",
+			f.groupText, cli.ShellExpansionHint(f.groupText))
 	}
 
 	f.position, err = consume.ParsePosition(f.from)
-	p.wantf(err == nil, "--from: %w", err)
-	p.wantf(!given("from") || !given("last"), "--from and --last are mutually exclusive")
-	p.wantf(f.window.Last > 0 || !given("last"), "--last must be at least 1, not %d", f.window.Last)
-	p.wantf(f.window.Count > 0 || !given("count"), "--count must be at least 1, not %d", f.window.Count)
-	p.wantf(len(f.window.Partitions) > 0 || !given("partition"), "--partition must not be empty; omit it for all")
+	p.Wantf(err == nil, "--from: %w", err)
+	p.Wantf(!given("from") || !given("last"), "--from and --last are mutually exclusive")
+	p.Wantf(f.window.Last > 0 || !given("last"), "--last must be at least 1, not %d", f.window.Last)
+	p.Wantf(f.window.Count > 0 || !given("count"), "--count must be at least 1, not %d", f.window.Count)
+	p.Wantf(len(f.window.Partitions) > 0 || !given("partition"), "--partition must not be empty; omit it for all")
 	f.window.Follow = f.window.Follow || f.position.Latest != nil
-	return p.err()
+	return p.Err()
 }

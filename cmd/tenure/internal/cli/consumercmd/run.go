@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"bytes"
@@ -24,6 +24,7 @@ import (
 
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise"
@@ -158,7 +159,8 @@ type runFlags struct {
 	interruptible bool
 }
 
-func (a *app) runCommand() *cobra.Command {
+// Run returns the command "tenure run".
+func Run(a *cli.App) *cobra.Command {
 	var f runFlags
 	command := &cobra.Command{
 		Use:     "run --group GROUP --partitions N [flags] -- PROGRAM [ARGUMENT...]",
@@ -178,15 +180,15 @@ func (a *app) runCommand() *cobra.Command {
 				return err
 			}
 
-			return a.run(command.Context(), f, args)
+			return runWorkers(command.Context(), a, f, args)
 		},
 		DisableFlagsInUseLine: true,
-		PersistentPreRunE:     a.startAs(startup{serves: true, hasOutput: true, variables: deploymentFlags()}),
+		PersistentPreRunE:     a.StartAs(cli.Startup{Serves: true, HasOutput: true, Variables: deploymentFlags()}),
 	}
 
 	flags := command.Flags()
 	f.definePartitions(flags)
-	f.define(flags, a.lookup, defaults.DrainTimeout,
+	f.define(flags, a.Lookup, defaults.DrainTimeout,
 		"time for a worker to exit when its partition moves or the command stops, before it receives SIGKILL")
 	flags.StringVar(&f.onExit, "on-exit", onExitRestart,
 		"when a worker exits with status 0: restart it, or finish its partition, as in a job")
@@ -211,39 +213,39 @@ func (a *app) runCommand() *cobra.Command {
 
 // check returns an error with all mistakes in the flags and arguments.
 func (f *runFlags) check(given func(flag string) bool, args []string) error {
-	p := &problems{given: given}
+	p := &cli.Problems{Given: given}
 	f.memberFlags.check(p)
 	f.checkPartitions(p)
 
-	p.wantf(f.onExit == onExitRestart || f.onExit == onExitFinish,
+	p.Wantf(f.onExit == onExitRestart || f.onExit == onExitFinish,
 		"--on-exit must be restart or finish, not %q", f.onExit)
-	p.wantf(f.maxAttempts > 0, "--max-attempts must be at least 1, not %d", f.maxAttempts)
+	p.Wantf(f.maxAttempts > 0, "--max-attempts must be at least 1, not %d", f.maxAttempts)
 	if f.onExit == onExitRestart {
-		p.only("for --on-exit finish", "max-attempts", "retry-failed", "interruptible")
+		p.Only("for --on-exit finish", "max-attempts", "retry-failed", "interruptible")
 	}
 
-	p.wantf(slices.Contains([]string{"", outputPrefix, outputJSON, outputRaw}, f.output),
+	p.Wantf(slices.Contains([]string{"", outputPrefix, cli.OutputJSON, outputRaw}, f.output),
 		"--output must be prefix, json or raw, not %q", f.output)
-	p.wantf(f.StallLimit >= 0, "--stall-limit must be above 0, or 0 for no limit, not %v", f.StallLimit)
-	p.wantf(len(strings.Fields(f.checkCommand)) > 0 || !given("check"),
+	p.Wantf(f.StallLimit >= 0, "--stall-limit must be above 0, or 0 for no limit, not %v", f.StallLimit)
+	p.Wantf(len(strings.Fields(f.checkCommand)) > 0 || !given("check"),
 		"--check must name a program, as in --check 'pg_isready -h db'; omit it for no check")
 
 	// The value may contain a password, so only the character is quoted.
 	if i := strings.IndexAny(f.checkCommand, shellSyntax); i >= 0 {
-		p.addf("--check must be a program and its arguments, separated by spaces, but contains %q; no shell "+
+		p.Addf("--check must be a program and its arguments, separated by spaces, but contains %q; no shell "+
 			"interprets it, so put the command in a script", f.checkCommand[i])
 	}
 
-	p.wantf(len(args) > 0, "no program is given; put it last, as in -- ./worker")
+	p.Wantf(len(args) > 0, "no program is given; put it last, as in -- ./worker")
 
-	return p.err()
+	return p.Err()
 }
 
 // isJob reports whether the partitions are the parts of a job.
 func (f *runFlags) isJob() bool { return f.onExit == onExitFinish }
 
-// run runs a worker for each partition that this process owns, until ctx is canceled or the job has ended.
-func (a *app) run(ctx context.Context, f runFlags, args []string) error {
+// runWorkers runs a worker for each partition that this process owns, until ctx is canceled or the job has ended.
+func runWorkers(ctx context.Context, a *cli.App, f runFlags, args []string) error {
 	if f.isJob() && f.Capacity == 0 {
 		f.Capacity = runtime.GOMAXPROCS(0)
 	}
@@ -270,7 +272,7 @@ func (a *app) run(ctx context.Context, f runFlags, args []string) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 
-	statusServer, err := a.serveStatus(f.statusFlags)
+	statusServer, err := a.ServeStatus(f.StatusFlags)
 	if err != nil {
 		return err
 	}
@@ -280,12 +282,12 @@ func (a *app) run(ctx context.Context, f runFlags, args []string) error {
 	// lock released. Our workers could still be running then, so the guard shares the lock until they have exited.
 	lock, err := identity.AcquireLock()
 	if err != nil {
-		a.log.Debug("no liveness lock, a restart after a crash will wait for the lease", zap.Error(err))
+		a.Log.Debug("no liveness lock, a restart after a crash will wait for the lease", zap.Error(err))
 	}
 	defer lock.Release()
 
-	etcd, err := a.openStore(ctx, f.LeaseTTL)
-	if errors.Is(err, errStopped) && !f.isJob() {
+	etcd, err := openStore(ctx, a, f.LeaseTTL)
+	if errors.Is(err, cli.ErrStopped) && !f.isJob() {
 		// A signal is the normal end of this command, unless it leaves a job unfinished.
 		return nil
 	}
@@ -294,10 +296,10 @@ func (a *app) run(ctx context.Context, f runFlags, args []string) error {
 		return err
 	}
 
-	output := a.workerOutput(&f, stop)
+	output := workerOutput(a, &f, stop)
 	supervisor := supervise.New(supervise.Options{
 		GuardPath:     guardPath(),
-		GuardArgs:     []string{"tenure", guardName},
+		GuardArgs:     []string{"tenure", cli.GuardName},
 		Path:          program,
 		Args:          args,
 		CheckPath:     checkProgram,
@@ -305,13 +307,13 @@ func (a *app) run(ctx context.Context, f runFlags, args []string) error {
 		Group:         f.group,
 		OwnerID:       f.owner(),
 		Environment:   withoutDeployment(withoutPasswords(os.Environ())),
-		Secrets:       a.etcd.Secrets(),
+		Secrets:       a.Etcd.Secrets(),
 		StopTimeout:   workerStopTimeout(etcd.store.Session().Keeper.TTL()),
 		Finishes:      f.isJob(),
 		Interruptible: f.interruptible,
 		Lock:          lock.File(),
 		Output:        output,
-		Log:           a.log.Named("worker"),
+		Log:           a.Log.Named("worker"),
 	})
 	defer supervisor.Close()
 
@@ -320,7 +322,7 @@ func (a *app) run(ctx context.Context, f runFlags, args []string) error {
 	defer endDrain()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(f.DrainTimeout, endDrain) })()
 
-	memberErr := a.runMember(ctx, &f, etcd.store, lock, supervisor, statusServer)
+	memberErr := runMember(ctx, a, &f, etcd.store, lock, supervisor, statusServer)
 
 	// Release the partitions before waiting for the output of workers that were killed, whose reader may be slow.
 	err = etcd.finish(ctx, memberErr)
@@ -347,36 +349,37 @@ func (a *app) run(ctx context.Context, f runFlags, args []string) error {
 
 // runMember joins the group and passes the partitions that it owns to the supervisor. It returns when the member has
 // left the group. For a job, nil means that all parts are done.
-func (a *app) runMember(
-	ctx context.Context, f *runFlags, store *etcdstore.Store, lock *identity.Lock, supervisor *supervise.Supervisor,
+func runMember(
+	ctx context.Context, a *cli.App, f *runFlags, store *etcdstore.Store, lock *identity.Lock,
+	supervisor *supervise.Supervisor,
 	statusServer *status.Server,
 ) error {
 	if err := f.checkCount(ctx, store); err != nil {
 		return err
 	}
 
-	member, err := a.newRunMember(f, store, lock, supervisor)
+	member, err := newRunMember(a, f, store, lock, supervisor)
 	if err != nil {
 		return fmt.Errorf("create the member: %w", err)
 	}
 
 	statusServer.SetSource(memberStatus(member))
 
-	cancelNotice := context.AfterFunc(ctx, a.logDraining)
+	cancelNotice := context.AfterFunc(ctx, func() { logDraining(a) })
 	defer cancelNotice()
 
 	return member.Run(ctx)
 }
 
 // logDraining tells the user why the command does not exit immediately after a signal.
-func (a *app) logDraining() {
-	a.log.Log(a.noticeLevel(), "draining workers and releasing partitions; a second signal exits immediately")
+func logDraining(a *cli.App) {
+	a.Log.Log(noticeLevel(a), "draining workers and releasing partitions; a second signal exits immediately")
 }
 
 // noticeLevel is the level of a message that is no problem in a service, but that a user must see. A terminal shows
 // only warnings by default.
-func (a *app) noticeLevel() zapcore.Level {
-	if isTerminal(a.stderr) {
+func noticeLevel(a *cli.App) zapcore.Level {
+	if cli.IsTerminal(a.Stderr) {
 		return zap.WarnLevel
 	}
 
@@ -386,14 +389,15 @@ func (a *app) noticeLevel() zapcore.Level {
 // newRunMember returns the member or the job that runs the workers.
 //
 //nolint:ireturn // It is one of two types.
-func (a *app) newRunMember(
-	f *runFlags, store *etcdstore.Store, lock *identity.Lock, supervisor *supervise.Supervisor,
+func newRunMember(
+	a *cli.App, f *runFlags, store *etcdstore.Store, lock *identity.Lock,
+	supervisor *supervise.Supervisor,
 ) (runnable, error) {
 	etcd := store.Session().Client
 	source := balancer.Fixed(f.ids()...)
 
-	options := f.options(a.log)
-	options.Prefix = a.etcd.Prefix
+	options := f.options(a.Log)
+	options.Prefix = a.Etcd.Prefix
 	options.Store = store
 	options.Driver = &driver.Config{Lock: lock, Activity: supervisor.Activity}
 
@@ -417,7 +421,7 @@ func explainJob(err error) error {
 	}
 
 	if errors.Is(err, context.Canceled) {
-		return &problem.Error{Kind: exitBySignal + problem.Kind(syscall.SIGINT), What: err.Error(),
+		return &problem.Error{Kind: cli.ExitBySignal + problem.Kind(syscall.SIGINT), What: err.Error(),
 			Do: advice.Text("Other processes will finish the job. If there are none, run the same command again.")}
 	}
 
@@ -432,7 +436,7 @@ func (f *runFlags) checkOpenFiles() error {
 	}
 
 	need := supervise.FilesFor(workers)
-	if f.metricsAddr != "" {
+	if f.MetricsAddr != "" {
 		need += connlimit.Clamp(connlimit.ForProbes)
 	}
 
@@ -447,15 +451,15 @@ func (f *runFlags) checkOpenFiles() error {
 }
 
 // workerOutput returns the output for --output. It calls stop if it cannot write.
-func (a *app) workerOutput(f *runFlags, stop func(error)) *supervise.Output {
+func workerOutput(a *cli.App, f *runFlags, stop func(error)) *supervise.Output {
 	switch {
-	case f.output == outputJSON || (f.output == "" && a.logFormat == formatJSON):
-		return supervise.NewJSONOutput(a.stdout, a.stderr, stop)
+	case f.output == cli.OutputJSON || (f.output == "" && a.LogFormat == cli.FormatJSON):
+		return supervise.NewJSONOutput(a.Stdout, a.Stderr, stop)
 	case f.output != outputRaw:
-		return supervise.NewPrefixedOutput(a.stdout, a.stderr, f.ids(), isTerminal(a.stdout), stop)
+		return supervise.NewPrefixedOutput(a.Stdout, a.Stderr, f.ids(), cli.IsTerminal(a.Stdout), stop)
 	}
 
-	return supervise.NewRawOutput(a.stdout, a.stderr, stop)
+	return supervise.NewRawOutput(a.Stdout, a.Stderr, stop)
 }
 
 // findProgram returns the path of a program. It searches PATH, like a shell.
@@ -509,21 +513,11 @@ func lacksInterpreter(path string) bool {
 // ttl is the requested TTL. If etcd grants a longer one, the handler has more time, never less.
 func workerStopTimeout(ttl time.Duration) time.Duration { return defaults.StopTimeout(ttl) / 2 }
 
-// thisProgram returns the path of this program. If it is unknown, the error surfaces when the program is started.
-func thisProgram() string {
-	path, _ := os.Executable()
-	return path
-}
-
 // guardPath returns a path to this program. On Linux it stays valid even if the binary is replaced.
 func guardPath() string {
 	if runtime.GOOS == "linux" {
 		return "/proc/self/exe"
 	}
 
-	return thisProgram()
+	return cli.ThisProgram()
 }
-
-// guardName is the argument that makes this program run as tenure-guard. It is not a cobra command, since only "tenure
-// run" uses it.
-const guardName = "worker-guard"

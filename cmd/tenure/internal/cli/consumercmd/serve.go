@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -76,13 +77,14 @@ type serveFlags struct {
 	partitionFlags
 
 	ttl     time.Duration
-	status  statusFlags
+	status  cli.StatusFlags
 	start   string
 	hubFile string
 	gateway gatewayFlags
 }
 
-func (a *app) serveCommand() *cobra.Command {
+// Serve returns the command "tenure serve".
+func Serve(a *cli.App) *cobra.Command {
 	var f serveFlags
 	command := &cobra.Command{
 		Use:     "serve [flags] [-- PROGRAM [ARGUMENT...]]",
@@ -90,7 +92,7 @@ func (a *app) serveCommand() *cobra.Command {
 		Long:    serveHelp,
 		Example: serveExamples,
 
-		PersistentPreRunE: a.startAs(startup{serves: true, variables: []string{"ttl", "drain-timeout", "metrics-addr"}}),
+		PersistentPreRunE: a.StartAs(cli.Startup{Serves: true, Variables: []string{"ttl", "drain-timeout", "metrics-addr"}}),
 		Args: func(command *cobra.Command, args []string) error {
 			if len(args) > 0 && command.ArgsLenAtDash() != 0 {
 				return problem.Misuse("write -- before the program", "End the command line with: -- "+strings.Join(args, " "))
@@ -104,19 +106,19 @@ func (a *app) serveCommand() *cobra.Command {
 				return err
 			}
 
-			return a.serve(command.Context(), f)
+			return runServe(command.Context(), a, f)
 		},
 		DisableFlagsInUseLine: true,
 	}
 
 	flags := command.Flags()
 	flags.DurationVar(&f.ttl, "ttl", 0,
-		"how long a client's partitions stay owned after this command dies, in whole seconds"+ttlDefault)
+		"how long a client's partitions stay owned after this command dies, in whole seconds"+cli.TTLDefault)
 	flags.StringVar(&f.start, "start", "",
 		"store earliest or latest (only in a new group) as the checkpoint of a partition that has none, "+
 			"overriding the client's start position")
 
-	flags.StringVar(&f.status.metricsAddr, "metrics-addr", "", "serve /metrics, /healthz and /readyz on this `address`")
+	flags.StringVar(&f.status.MetricsAddr, "metrics-addr", "", "serve /metrics, /healthz and /readyz on this `address`")
 	f.definePartitions(flags)
 	f.gateway.define(flags)
 	hubconn.DefineFlag(flags, &f.hubFile)
@@ -125,28 +127,28 @@ func (a *app) serveCommand() *cobra.Command {
 
 // check returns an error with all mistakes in the flags.
 func (f *serveFlags) check(given func(flag string) bool) error {
-	p := &problems{given: given}
-	p.ttl(f.ttl)
-	p.wantf(slices.Contains([]string{"", startEarliest, startLatest}, f.start),
+	p := &cli.Problems{Given: given}
+	p.TTL(f.ttl)
+	p.Wantf(slices.Contains([]string{"", startEarliest, startLatest}, f.start),
 		"--start must be earliest or latest, not %q", f.start)
 	if given("partitions") || given("partition-ids") {
 		f.checkPartitions(p)
 	}
 
 	f.gateway.check(p)
-	return p.err()
+	return p.Err()
 }
 
-func (a *app) serve(ctx context.Context, f serveFlags) (err error) {
+func runServe(ctx context.Context, a *cli.App, f serveFlags) (err error) {
 	// Nearly all allocations are short-lived requests.
-	a.tuneGC(64 << 20)
-	if _, given := a.lookup("GOMAXPROCS"); !given {
+	tuneGC(a, 64<<20)
+	if _, given := a.Lookup("GOMAXPROCS"); !given {
 		// A gateway serves one process. One CPU responds to a single request faster than several CPUs do, because the
 		// scheduler does not have to wake another thread.
 		runtime.GOMAXPROCS(1)
 	}
 
-	hubs, err := a.serveHubs(&f)
+	hubs, err := serveHubs(a, &f)
 	if err != nil {
 		return err
 	}
@@ -158,28 +160,28 @@ func (a *app) serve(ctx context.Context, f serveFlags) (err error) {
 
 	defer f.gateway.close()
 
-	probes, err := a.serveStatus(f.status)
+	probes, err := a.ServeStatus(f.status)
 	if err != nil {
 		return err
 	}
 	defer probes.Close()
 
-	connected, err := cluster.Connect(ctx, a.etcd, a.log)
+	connected, err := cluster.Connect(ctx, a.Etcd, a.Log)
 	if err != nil {
-		return unlessEnded(ctx, err)
+		return cli.UnlessEnded(ctx, err)
 	}
 
 	defer func() { err = errors.Join(err, connected.Close()) }()
 
 	store, err := etcdstore.NewWithKeeper(connected.Client, nil,
-		&etcdstore.Options{Prefix: a.etcd.Prefix, Logger: a.log.Named("store")})
+		&etcdstore.Options{Prefix: a.Etcd.Prefix, Logger: a.Log.Named("store")})
 	if err != nil {
 		return fmt.Errorf("create the store: %w", err)
 	}
 
 	defer func() { err = errors.Join(err, store.Close(context.WithoutCancel(ctx))) }()
 
-	server := serve.New(store, a.serveOptions(&f, hubs, groups.New(store.Session())))
+	server := serve.New(store, serveOptions(a, &f, hubs, groups.New(store.Session())))
 
 	probes.SetSource(status.Source{Metrics: store.Metrics(), Ready: func() error {
 		clients, err := server.Ready()
@@ -194,10 +196,10 @@ func (a *app) serve(ctx context.Context, f serveFlags) (err error) {
 	}})
 
 	if len(f.gateway.program) > 0 {
-		return a.serveProgram(ctx, server, &f.gateway)
+		return serveProgram(ctx, a, server, &f.gateway)
 	}
 
-	a.log.Info("serving", zap.Stringer("address", f.gateway.listener.Addr()))
+	a.Log.Info("serving", zap.Stringer("address", f.gateway.listener.Addr()))
 	return server.ServeBlobs(ctx, f.gateway.listener, serve.GatewayOptions{
 		Key:          f.gateway.key,
 		IsSidecar:    true,
@@ -207,8 +209,8 @@ func (a *app) serve(ctx context.Context, f serveFlags) (err error) {
 }
 
 // serveHubs returns the clients for Event Hubs, which do not connect until they are used.
-func (a *app) serveHubs(f *serveFlags) (*hubClients, error) {
-	hub, err := hubconn.FindCredentials(f.hubFile, a.lookup.get, a.log)
+func serveHubs(a *cli.App, f *serveFlags) (*hubClients, error) {
+	hub, err := hubconn.FindCredentials(f.hubFile, a.Lookup.Get, a.Log)
 	if err != nil {
 		return nil, err
 	}
@@ -218,14 +220,14 @@ func (a *app) serveHubs(f *serveFlags) (*hubClients, error) {
 			"Set EVENTHUB_CONNECTION_STRING, or give --connection-string-file.")
 	}
 
-	return &hubClients{from: hub, authFailures: &a.authFailures, log: a.log}, nil
+	return &hubClients{from: hub, authFailures: &a.AuthFailures, log: a.Log}, nil
 }
 
 // serveOptions returns the server's options.
-func (a *app) serveOptions(f *serveFlags, hubs *hubClients, records *groups.Store) serve.Options {
+func serveOptions(a *cli.App, f *serveFlags, hubs *hubClients, records *groups.Store) serve.Options {
 	ids := f.ids()
 	options := serve.Options{
-		TTL: f.ttl, Hub: hubs.generation, Logger: a.log.Named("serve"),
+		TTL: f.ttl, Hub: hubs.generation, Logger: a.Log.Named("serve"),
 		Partitions: func(ctx context.Context, group tenure.Group) []string {
 			if ofHub := hubs.partitions(ctx, group); len(ofHub) > 0 {
 				return ofHub

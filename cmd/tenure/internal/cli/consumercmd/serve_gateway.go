@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"cmp"
@@ -20,6 +20,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
@@ -59,7 +60,7 @@ type gatewayFlags struct {
 
 func (f *gatewayFlags) define(flags *pflag.FlagSet) {
 	f.variables = []string{"AZURE_STORAGE_CONNECTION_STRING"}
-	flags.Var(&listValue{all: &f.variables}, "storage-env",
+	flags.Var(&cli.ListValue{All: &f.variables}, "storage-env",
 		"set the program's variable `NAME[=VALUE]` to the gateway's connection-string (if VALUE is omitted), "+
 			"account-name, account-key or endpoint; repeatable")
 
@@ -70,36 +71,36 @@ func (f *gatewayFlags) define(flags *pflag.FlagSet) {
 		"time for the gateway's client to write its last checkpoints and exit after a stop signal")
 }
 
-func (f *gatewayFlags) check(p *problems) {
+func (f *gatewayFlags) check(p *cli.Problems) {
 	if len(f.program) == 0 {
-		p.only("for a program", "storage-env")
+		p.Only("for a program", "storage-env")
 	}
 
 	if f.listen == "" {
-		p.wantf(len(f.program) > 0, "give a program after --, or --blob-listen to run as a sidecar")
-		p.only("for --blob-listen", "account-key-file")
+		p.Wantf(len(f.program) > 0, "give a program after --, or --blob-listen to run as a sidecar")
+		p.Only("for --blob-listen", "account-key-file")
 	} else {
-		p.wantf(len(f.program) == 0, "--blob-listen cannot be combined with a program, which gets its own port and key")
-		p.wantf(f.keyFile != "", "--blob-listen needs --account-key-file; to create one: %s", createKey)
+		p.Wantf(len(f.program) == 0, "--blob-listen cannot be combined with a program, which gets its own port and key")
+		p.Wantf(f.keyFile != "", "--blob-listen needs --account-key-file; to create one: %s", createKey)
 	}
 
 	f.checkVariables(p)
-	p.wantf(f.drainTimeout >= 0, "--drain-timeout must not be negative, but is %v", f.drainTimeout)
+	p.Wantf(f.drainTimeout >= 0, "--drain-timeout must not be negative, but is %v", f.drainTimeout)
 }
 
 // checkVariables checks --storage-env. It does not quote a wrong value, which may be a real account's key.
-func (f *gatewayFlags) checkVariables(p *problems) {
-	p.wantf(len(f.variables) > 0, "--storage-env must not be empty; omit it for AZURE_STORAGE_CONNECTION_STRING")
+func (f *gatewayFlags) checkVariables(p *cli.Problems) {
+	p.Wantf(len(f.variables) > 0, "--storage-env must not be empty; omit it for AZURE_STORAGE_CONNECTION_STRING")
 
 	values := []string{storageConnectionString, storageAccountName, storageAccountKey, storageEndpoint}
 	seen := make(map[string]bool)
 	for _, variable := range f.variables {
 		name, value := parseStorageEnv(variable)
-		p.wantf(name != "" && slices.Contains(values, value),
+		p.Wantf(name != "" && slices.Contains(values, value),
 			"--storage-env must be the name of an environment variable, alone or followed by one of =%s",
 			strings.Join(values, ", ="))
 
-		p.wantf(!seen[name], "--storage-env names %q twice; give each variable once", name)
+		p.Wantf(!seen[name], "--storage-env names %q twice; give each variable once", name)
 		seen[name] = true
 	}
 }
@@ -162,8 +163,8 @@ func readAccountKey(file string) ([]byte, error) {
 }
 
 // serveProgram runs the program and its gateway until the program exits. Canceling ctx stops the program.
-func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gatewayFlags) error {
-	supervisor := guard.New(guardPath(), slices.Concat([]string{"tenure", guardName, f.path}, f.program),
+func serveProgram(ctx context.Context, a *cli.App, server *serve.Server, f *gatewayFlags) error {
+	supervisor := guard.New(guardPath(), slices.Concat([]string{"tenure", cli.GuardName, f.path}, f.program),
 		f.environment(os.Environ()), nil)
 	defer supervisor.Close()
 
@@ -172,7 +173,7 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 		return &problem.Error{Kind: problem.NotExecutable, What: "cannot start " + f.program[0], Err: err}
 	}
 
-	a.log.Info("program started", zap.Int("pid", process.Pid()), zap.Stringer("address", f.listener.Addr()))
+	a.Log.Info("program started", zap.Int("pid", process.Pid()), zap.Stringer("address", f.listener.Addr()))
 
 	// The gateway outlives ctx, because the program still has its last checkpoints to write.
 	ctx, stopProgram := context.WithCancel(ctx)
@@ -188,12 +189,12 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 	select {
 	case <-process.Done():
 	case <-ctx.Done():
-		a.log.Info("stopping the program", zap.Duration("timeout", f.drainTimeout))
+		a.Log.Info("stopping the program", zap.Duration("timeout", f.drainTimeout))
 		process.Terminate()
 		select {
 		case <-process.Done():
 		case <-time.After(f.drainTimeout):
-			a.log.Warn("program did not exit in time, killing it", zap.Duration("timeout", f.drainTimeout))
+			a.Log.Warn("program did not exit in time, killing it", zap.Duration("timeout", f.drainTimeout))
 			process.Kill()
 			wasKilled = true
 			<-process.Done()
@@ -205,12 +206,12 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 
 	// A wrapper script may have exited cleanly before its children were killed.
 	if wasKilled {
-		return errors.Join(&problem.Error{Kind: problem.Kind(exitBySignal + int(syscall.SIGKILL)),
+		return errors.Join(&problem.Error{Kind: problem.Kind(cli.ExitBySignal + int(syscall.SIGKILL)),
 			What: "the program did not exit within --drain-timeout, and was killed"}, served)
 	}
 
 	// A program without a signal handler dies of the SIGTERM that we sent. That is not a failure.
-	endedByOurSignal := wasStopped && process.ExitCode() == exitBySignal+int(syscall.SIGTERM)
+	endedByOurSignal := wasStopped && process.ExitCode() == cli.ExitBySignal+int(syscall.SIGTERM)
 	if process.Err() == nil || endedByOurSignal {
 		return served
 	}

@@ -1,4 +1,4 @@
-package main
+package consumercmd
 
 import (
 	"cmp"
@@ -8,13 +8,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/lease"
 )
-
-// leaveLimit is how long an exiting command waits to revoke its lease or close a stream.
-const leaveLimit = 5 * time.Second
 
 // storeConnection is a connection to etcd, with a store that keeps a lease and can claim partitions.
 type storeConnection struct {
@@ -23,31 +21,31 @@ type storeConnection struct {
 	log     *zap.Logger
 }
 
-// openStore connects to etcd and obtains a lease. It returns errStopped if a signal interrupts that. If it succeeds,
-// the caller must call [storeConnection.finish].
-func (a *app) openStore(ctx context.Context, ttl time.Duration) (*storeConnection, error) {
-	connected, err := cluster.Connect(ctx, a.etcd, a.log)
+// openStore connects to etcd and obtains a lease. It returns cli.ErrStopped if a signal interrupts that. If it
+// succeeds, the caller must call [storeConnection.finish].
+func openStore(ctx context.Context, a *cli.App, ttl time.Duration) (*storeConnection, error) {
+	connected, err := cluster.Connect(ctx, a.Etcd, a.Log)
 	if err != nil {
-		return nil, stopped(ctx, err)
+		return nil, cli.Stopped(ctx, err)
 	}
 
 	// By default, the store waits for as long as etcd cannot grant a lease. With --dial-timeout the user wants an error
 	// instead: immediately if the reason is known, and otherwise after that time.
 	bounded := ctx
-	if !a.etcd.Wait {
-		if blocked := a.etcd.Check(ctx, connected.Client).Blocked; blocked != nil {
+	if !a.Etcd.Wait {
+		if blocked := a.Etcd.Check(ctx, connected.Client).Blocked; blocked != nil {
 			return nil, errors.Join(blocked, connected.Close())
 		}
 
 		var cancel func()
-		bounded, cancel = context.WithTimeout(ctx, a.etcd.DialTimeout)
+		bounded, cancel = context.WithTimeout(ctx, a.Etcd.DialTimeout)
 		defer cancel()
 	}
 
 	store, err := etcdstore.New(bounded, connected.Client,
-		&etcdstore.Options{Prefix: a.etcd.Prefix, LeaseTTL: ttl, Logger: a.log.Named("store")})
+		&etcdstore.Options{Prefix: a.Etcd.Prefix, LeaseTTL: ttl, Logger: a.Log.Named("store")})
 	if err != nil && ctx.Err() != nil {
-		return nil, cmp.Or(connected.Close(), errStopped)
+		return nil, cmp.Or(connected.Close(), cli.ErrStopped)
 	}
 
 	if err != nil {
@@ -57,11 +55,11 @@ func (a *app) openStore(ctx context.Context, ttl time.Duration) (*storeConnectio
 	// etcd's election timeout sets a minimum lease TTL. If there is no term, the store reports the reason.
 	keeper := store.Session().Keeper
 	if term, err := keeper.Term(bounded); err == nil && term.TTL() > keeper.TTL() {
-		a.log.Warn("etcd granted a longer lease than --ttl",
+		a.Log.Warn("etcd granted a longer lease than --ttl",
 			zap.Duration("ttl", keeper.TTL()), zap.Duration("granted", term.TTL()))
 	}
 
-	return &storeConnection{cluster: connected, store: store, log: a.log}, nil
+	return &storeConnection{cluster: connected, store: store, log: a.Log}, nil
 }
 
 // finish revokes the lease, which releases all partitions, and disconnects. It returns result, the outcome of the
@@ -80,20 +78,10 @@ func (c *storeConnection) revokeLease(ctx context.Context) {
 	}
 
 	// Usually a signal has canceled ctx by now.
-	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveLimit)
+	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), cli.LeaveLimit)
 	defer cancel()
 
 	if err := c.store.Close(leaving); err != nil {
 		c.log.Warn("lease not revoked, partitions stay owned until it expires", zap.Error(err))
 	}
-}
-
-// unlessEnded returns err, or nil if ctx is done, which means that a signal stopped a command with no work to
-// finish.
-func unlessEnded(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return nil //nolint:nilerr // The cancellation caused the error.
-	}
-
-	return err
 }

@@ -1,9 +1,10 @@
-package main
+package operatorcmd
 
 import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -13,7 +14,7 @@ const deleteHelp = `Delete the checkpoints of partitions. Their next owners trea
 "tenure consume" starts at --from, and a part of a job starts over, even if it is done.
 ` + rewriteHelp
 
-func (a *app) checkpointDeleteCommand() *cobra.Command {
+func checkpointDeleteCommand(a *cli.App) *cobra.Command {
 	var f rewriteFlags
 	var all bool
 
@@ -26,7 +27,7 @@ func (a *app) checkpointDeleteCommand() *cobra.Command {
 				return err
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
+			return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
 				return s.deleteCheckpoints(f, all, args[1:])
 			})
 		},
@@ -34,7 +35,7 @@ func (a *app) checkpointDeleteCommand() *cobra.Command {
 
 	f.define(command.Flags())
 	command.Flags().BoolVar(&all, "all", false, allUsage)
-	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated().Optional())
 }
 
 func (s *groupScope) deleteCheckpoints(f rewriteFlags, all bool, ids []string) error {

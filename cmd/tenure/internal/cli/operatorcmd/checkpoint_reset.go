@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -59,7 +60,7 @@ type resetFlags struct {
 
 const allUsage = "change all partitions of the group"
 
-func (a *app) checkpointResetCommand() *cobra.Command {
+func checkpointResetCommand(a *cli.App) *cobra.Command {
 	var f resetFlags
 	command := &cobra.Command{
 		Use: "reset --to POSITION", Short: "Set checkpoints, to replay or skip events", Long: resetHelp,
@@ -74,7 +75,7 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 				return err
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.reset(f, args[1:], to) })
+			return withGroup(command.Context(), a, args[0], func(s *groupScope) error { return s.reset(f, args[1:], to) })
 		},
 	}
 
@@ -89,7 +90,7 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 	flags.StringVar(&f.generation, "generation", "",
 		"the stream's `generation` that the position belongs to (default: that of the checkpoint)")
 	f.source.Define(flags, "", "the stream to read positions from")
-	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated().Optional())
 }
 
 // target parses --to.
@@ -297,7 +298,7 @@ func (s *groupScope) resolve(
 	stream, err := s.openStream(source, owners)
 	remedy := "--source eventhubs"
 	if stream != nil {
-		defer closeStream(stream)
+		defer cli.CloseStream(stream)
 
 		remedy = "set them to the position of an event that the event hub still retains"
 		err = eachPartition(s.ctx, idsOf(targets), func(ctx context.Context, i int, _ string) (err error) {
@@ -322,7 +323,7 @@ func (s *groupScope) resolve(
 	}))
 
 	if record.IsHub(s.group) && len(without) > 0 {
-		s.log.Warn("checkpoints have no offset, clients in Go, Python and JavaScript cannot claim their partitions "+
+		s.Log.Warn("checkpoints have no offset, clients in Go, Python and JavaScript cannot claim their partitions "+
 			"through the Blob gateway",
 			zap.Int("partitions", len(without)), zap.String("first", without[0]), zap.String("remedy", remedy))
 	}

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"cmp"
@@ -291,7 +291,7 @@ func (s *groupScope) printPlan(p plan) error {
 		t.Add(c.partition, inspect.FormatPosition(c.old.Checkpoint.Position), next, cmp.Or(c.owner.OwnerID, "unowned"), does)
 	}
 
-	return s.show(&outputFlags{}, nil, func(page *inspect.Page) {
+	return show(s.App, &outputFlags{}, nil, func(page *inspect.Page) {
 		page.Table(t)
 		if len(unresolved) > 0 {
 			page.Linef("")
@@ -316,7 +316,7 @@ func (s *groupScope) applyPlan(r rewrite, p plan) error {
 		return err
 	}
 
-	s.notef("%s set, %d deleted, %d unchanged", screen.Count(len(p.with(actionSet)), "checkpoint", "checkpoints"),
+	s.Notef("%s set, %d deleted, %d unchanged", screen.Count(len(p.with(actionSet)), "checkpoint", "checkpoints"),
 		len(p.with(actionDelete)), len(p.with(actionNone)))
 
 	if len(changes) > 0 {
@@ -342,7 +342,7 @@ func (s *groupScope) write(r rewrite) error {
 
 		races = 0
 		if len(isWritten) < total {
-			s.notef("%d of %d checkpoints changed", len(isWritten), total)
+			s.Notef("%d of %d checkpoints changed", len(isWritten), total)
 		}
 	}
 
@@ -411,12 +411,12 @@ func (s *groupScope) deriveAgain(r *rewrite) error {
 	}
 
 	r.since = now
-	return cmp.Or(transfer.WriteCorrections(s.stdout, changed), r.refusalOf(lists.Map(r.targets, r.changeTo)))
+	return cmp.Or(transfer.WriteCorrections(s.Stdout, changed), r.refusalOf(lists.Map(r.targets, r.changeTo)))
 }
 
 // printRecords prints the records of partitions to standard output, in the format of an export.
 func (s *groupScope) printRecords(since *groups.Snapshot, ids []string) error {
-	return transfer.WriteLines(s.stdout, lists.Map(exportable(since, ids), since.RecordsOf))
+	return transfer.WriteLines(s.Stdout, lists.Map(exportable(since, ids), since.RecordsOf))
 }
 
 // exportable omits the partitions with a corrupt checkpoint, which no line can state.
@@ -448,7 +448,7 @@ func (s *groupScope) noteCorrupt(since *groups.Snapshot, ids []string) error {
 	all, _, err := s.store.ListKeys(bounded, s.group)
 	for _, kv := range all {
 		if unprinted[string(kv.Key)] {
-			s.notef("because of a corrupt record, an import cannot restore %s, which was %q", kv.Key, kv.Value)
+			s.Notef("because of a corrupt record, an import cannot restore %s, which was %q", kv.Key, kv.Value)
 		}
 	}
 
@@ -463,5 +463,5 @@ func (s *groupScope) adviseImport(since *groups.Snapshot) {
 		undo = undo.With("--force")
 	}
 
-	s.advise(undo)
+	s.Advise(undo)
 }

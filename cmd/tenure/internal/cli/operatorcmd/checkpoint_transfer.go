@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"cmp"
@@ -18,6 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -48,8 +49,8 @@ func isContainer(file string) bool {
 	return strings.HasPrefix(file, "https://") || strings.HasPrefix(file, "http://")
 }
 
-func (a *app) openBlobs(address string) (*transfer.Container, error) {
-	container, err := transfer.OpenContainer(address, a.lookup.get("AZURE_STORAGE_CONNECTION_STRING"))
+func openBlobs(a *cli.App, address string) (*transfer.Container, error) {
+	container, err := transfer.OpenContainer(address, a.Lookup.Get("AZURE_STORAGE_CONNECTION_STRING"))
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "FILE is not a container", Err: err}
 	}
@@ -84,7 +85,7 @@ type exportFlags struct {
 	dryRun, allowRewind bool
 }
 
-func (a *app) checkpointExportCommand() *cobra.Command {
+func checkpointExportCommand(a *cli.App) *cobra.Command {
 	var f exportFlags
 	command := &cobra.Command{
 		Use: "export", Short: "Write checkpoints to a file or to Blob storage", Long: exportHelp,
@@ -103,7 +104,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 					"Pass a container URL as FILE.")
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
+			return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
 				snapshot := s.mirror.Snapshot()
 				if err := checkReadable(snapshot); err != nil {
 					return err
@@ -125,7 +126,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 	command.Flags().StringVar(&f.names, "names", "",
 		"the `spelling` of blob names that the fleet's client reads: lowercase or exact; required for a container")
 	command.Flags().BoolVar(&f.dryRun, "dry-run", false, "show the changes in the container without making them")
-	return a.takes(command, groupArgument(), pathArgument("FILE").optional())
+	return a.Takes(command, cli.GroupArgument(), cli.PathArgument("FILE").Optional())
 }
 
 // The values of --names.
@@ -178,7 +179,7 @@ func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error 
 	err = errors.Join(transfer.WriteLines(file, all), file.Sync(), file.Close())
 	if err == nil && former != nil {
 		kept := unusedName(name)
-		s.notef("the earlier %s is now %s", name, kept)
+		s.Notef("the earlier %s is now %s", name, kept)
 		err = os.Rename(name, kept)
 	}
 
@@ -190,7 +191,7 @@ func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error 
 		return errors.Join(fmt.Errorf("write %s: %w", name, err), os.Remove(file.Name()))
 	}
 
-	s.notef("%s written to %s, from revision %d",
+	s.Notef("%s written to %s, from revision %d",
 		screen.Count(len(snapshot.Checkpoints), "checkpoint", "checkpoints"), name, snapshot.Revision)
 	return nil
 }
@@ -234,7 +235,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, f 
 		spelling, _ = tenure.ParseGroup(s.called)
 	}
 
-	container, err := s.openBlobs(address)
+	container, err := openBlobs(s.App, address)
 	if err != nil {
 		return err
 	}
@@ -250,7 +251,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, f 
 	}
 
 	if len(withoutOffset) > 0 {
-		s.log.Warn("checkpoints have no offset: Java and .NET can continue there, but Go, Python and JavaScript cannot",
+		s.Log.Warn("checkpoints have no offset: Java and .NET can continue there, but Go, Python and JavaScript cannot",
 			zap.Strings("partition_ids", withoutOffset),
 			zap.String("remedy", "export to a file, import that with --source eventhubs, and export again"))
 	}
@@ -271,7 +272,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, f 
 			t.Add(c.PartitionID, inspect.FormatPosition(now.Position), inspect.FormatPosition(c.Position))
 		}
 
-		return cmp.Or(s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) }), refusal)
+		return cmp.Or(show(s.App, &outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) }), refusal)
 	}
 
 	if refusal != nil {
@@ -279,7 +280,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, f 
 	}
 
 	if owned := filterPartitions(snapshot, inspect.PartitionNames(snapshot), isOwned); len(owned) > 0 {
-		s.log.Warn("partitions still have owners, whose next checkpoints are not exported", zap.Int("partitions", len(owned)))
+		s.Log.Warn("partitions still have owners, whose next checkpoints are not exported", zap.Int("partitions", len(owned)))
 	}
 
 	if err := s.printReplacedBlobs(found, changed); err != nil {
@@ -290,7 +291,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, f 
 		return fmt.Errorf("not all checkpoints were written, run the command again: %w", err)
 	}
 
-	s.notef("%s written under %v, from revision %d, %d unchanged",
+	s.Notef("%s written under %v, from revision %d, %d unchanged",
 		screen.Count(len(changed), "checkpoint", "checkpoints"), spelling, snapshot.Revision, len(wanted)-len(changed))
 	return nil
 }
@@ -323,7 +324,7 @@ func (s *groupScope) printReplacedBlobs(found *transfer.Contents, wanted []tenur
 	var replaced []groups.PartitionRecords
 	for _, c := range wanted {
 		if metadata, isInvalid := found.Invalid[c.PartitionID]; isInvalid {
-			s.notef("the blob of partition %s is invalid, its metadata were %q", c.PartitionID, metadata)
+			s.Notef("the blob of partition %s is invalid, its metadata were %q", c.PartitionID, metadata)
 			continue
 		}
 
@@ -332,7 +333,7 @@ func (s *groupScope) printReplacedBlobs(found *transfer.Contents, wanted []tenur
 		}})
 	}
 
-	return transfer.WriteLines(s.stdout, replaced)
+	return transfer.WriteLines(s.Stdout, replaced)
 }
 
 // sorted returns checkpoints in partition order.
@@ -373,7 +374,7 @@ type importFlags struct {
 	anyGroup, ignoreLedger, allowRewind bool
 }
 
-func (a *app) checkpointImportCommand() *cobra.Command {
+func checkpointImportCommand(a *cli.App) *cobra.Command {
 	var f importFlags
 	command := &cobra.Command{
 		Use: "import", Short: "Set checkpoints from a file or from Blob storage",
@@ -384,7 +385,7 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 			"    https://account.blob.core.windows.net/checkpoints --dry-run",
 		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
-			return a.importCheckpoints(command.Context(), &f, args)
+			return importCheckpoints(command.Context(), a, &f, args)
 		},
 	}
 
@@ -396,10 +397,10 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 		"accept that checkpoints lose track of what an exactly-once handler has applied")
 	command.Flags().BoolVar(&f.allowRewind, "allow-rewind", false, allowRewindUsage)
 
-	return a.takes(command, groupArgument(), pathArgument("FILE"), partitionArgument().repeated().optional())
+	return a.Takes(command, cli.GroupArgument(), cli.PathArgument("FILE"), cli.PartitionArgument().Repeated().Optional())
 }
 
-func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []string) error {
+func importCheckpoints(ctx context.Context, a *cli.App, f *importFlags, args []string) error {
 	group, err := readGroup(args[0])
 	if err != nil {
 		return err
@@ -408,7 +409,7 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 	var wanted []groups.PartitionRecords
 	file := args[1]
 	if isContainer(file) {
-		wanted, err = a.readBlobs(ctx, file, group)
+		wanted, err = readBlobs(ctx, a, file, group)
 
 		// Messages must not quote the URL, which may contain a SAS token.
 		file = "the container"
@@ -421,12 +422,12 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 	}
 
 	from := wanted[0].Checkpoint.Group
-	if !f.anyGroup && !sameGroup(args[0], from) {
+	if !f.anyGroup && !cli.SameGroup(args[0], from) {
 		if !isShortFor(args[0], from) {
 			return otherGroupError(file, from, group)
 		}
 
-		a.notef("using group %v of %s for %s", from, file, args[0])
+		a.Notef("using group %v of %s for %s", from, file, args[0])
 	}
 
 	targets := lists.Map(wanted, func(r groups.PartitionRecords) target { return target{PartitionRecords: r} })
@@ -450,9 +451,9 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 	}
 
 	if !f.anyGroup {
-		return a.withReader(ctx, func(store *groups.Store) error {
+		return a.WithReader(ctx, func(store *groups.Store) error {
 			// The file may have completed the name, and an export has whatever was in etcd.
-			s := &groupScope{app: a, ctx: ctx, store: store, group: from, called: args[0], trustedNamespace: group.Namespace}
+			s := &groupScope{App: a, ctx: ctx, store: store, group: from, called: args[0], trustedNamespace: group.Namespace}
 			if err := s.checkSpelling(file); err != nil {
 				return err
 			}
@@ -461,9 +462,9 @@ func (a *app) importCheckpoints(ctx context.Context, f *importFlags, args []stri
 		})
 	}
 
-	return a.withAnyGroup(ctx, args[0], func(s *groupScope) error {
+	return withAnyGroup(ctx, a, args[0], func(s *groupScope) error {
 		return s.find(work, func([]*groups.Snapshot) error {
-			s.log.Warn("the group is new; only consumers with exactly this name will use its checkpoints, and those of an "+
+			s.Log.Warn("the group is new; only consumers with exactly this name will use its checkpoints, and those of an "+
 				"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
 			return work(s)
 		})
@@ -500,7 +501,7 @@ func (s *groupScope) checkSpelling(file string) error {
 		return cmp.Or(err, otherGroupError(file, s.group, folded))
 	}
 
-	s.notef("using group %v as it is spelled; the clients of an event hub would read %v instead", s.group, folded)
+	s.Notef("using group %v as it is spelled; the clients of an event hub would read %v instead", s.group, folded)
 	return nil
 }
 
@@ -512,7 +513,7 @@ func (s *groupScope) noteNotImported(file string, inFile []string) {
 	}
 
 	if len(kept) > 0 {
-		s.notef("these partitions are not in %s, and keep their checkpoints: %s", file,
+		s.Notef("these partitions are not in %s, and keep their checkpoints: %s", file,
 			strings.Join(inspect.Sorted(kept), ", "))
 	}
 }
@@ -628,8 +629,8 @@ func readFile(name string) (_ []groups.PartitionRecords, err error) {
 }
 
 // readBlobs reads the checkpoints that Event Hubs clients have written to a container, which must have some.
-func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group) ([]groups.PartitionRecords, error) {
-	container, err := a.openBlobs(address)
+func readBlobs(ctx context.Context, a *cli.App, address string, group tenure.Group) ([]groups.PartitionRecords, error) {
+	container, err := openBlobs(a, address)
 	if err != nil {
 		return nil, err
 	}
@@ -643,7 +644,7 @@ func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group)
 	}
 
 	if len(found.Legacy) > 0 {
-		a.log.Warn("partitions have only checkpoints of retired clients, which are not imported",
+		a.Log.Warn("partitions have only checkpoints of retired clients, which are not imported",
 			zap.Strings("partition_ids", found.Legacy), zap.String("remedy", "tenure checkpoint reset"))
 	}
 
@@ -656,7 +657,7 @@ func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group)
 
 		return nil, problem.Misuse("the container has no checkpoints of "+group.String(), do)
 	case len(found.Owners) > 0:
-		a.log.Warn("partitions still have owners, whose next checkpoints are not imported",
+		a.Log.Warn("partitions still have owners, whose next checkpoints are not imported",
 			zap.Strings("owners", inspect.Sorted(found.Owners)), zap.Time("latest_claim", found.LatestClaim))
 	}
 

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -30,7 +31,7 @@ The checkpoint loses its offset if it moves. Unless consumers are running or hav
 partition, confirm that with --no-offset.
 ` + undoHelp
 
-func (a *app) checkpointTruncateCommand() *cobra.Command {
+func checkpointTruncateCommand(a *cli.App) *cobra.Command {
 	var f rewriteFlags
 	var last int64
 
@@ -46,14 +47,14 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 					advice.Help("For how to find it:", "tenure checkpoint truncate"))
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.truncate(f, args[1], last) })
+			return withGroup(command.Context(), a, args[0], func(s *groupScope) error { return s.truncate(f, args[1], last) })
 		},
 	}
 
 	f.defineDryRun(command.Flags())
 	f.defineNoOffset(command.Flags())
 	command.Flags().Int64Var(&last, "after", 0, "sequence `number` of the last event that has survived")
-	return a.takes(command, groupArgument(), partitionArgument())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument())
 }
 
 func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) error {
@@ -86,7 +87,7 @@ func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) erro
 	}
 
 	if err == nil && since.Controls.Has(partition, groups.Pause) && !f.dryRun {
-		s.advise(advice.Run("The partition is still paused. To go on:", "tenure partition resume", group, partition))
+		s.Advise(advice.Run("The partition is still paused. To go on:", "tenure partition resume", group, partition))
 	}
 
 	return err

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/doctor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -33,37 +34,38 @@ cannot tell whether a partition is stuck. "tenure top" and "tenure monitor" can.
 The command deletes everything that it writes. Exit status 1 means that it found a problem. Exit
 status 3 means that etcd cannot be used.`
 
-func (a *app) doctorCommand() *cobra.Command {
+// Doctor returns the command "tenure doctor".
+func Doctor(a *cli.App) *cobra.Command {
 	var f outputFlags
 	var ttl, stale time.Duration
 	command := &cobra.Command{
 		Use: "doctor", Short: "Check etcd and its groups, and suggest fixes", Long: doctorHelp,
 		Example: "  tenure doctor --endpoints localhost:2379",
 		RunE: func(command *cobra.Command, _ []string) error {
-			p := &problems{given: command.Flags().Changed}
-			p.ttl(ttl)
-			p.wantf(stale > 0, "--stale must be above 0, not %v", stale)
-			if err := p.err(); err != nil {
+			p := &cli.Problems{Given: command.Flags().Changed}
+			p.TTL(ttl)
+			p.Wantf(stale > 0, "--stale must be above 0, not %v", stale)
+			if err := p.Err(); err != nil {
 				return err
 			}
 
-			return a.doctor(command.Context(), &f, ttl, stale)
+			return runDoctor(command.Context(), a, &f, ttl, stale)
 		},
 	}
 
 	f.define(command)
-	command.Flags().DurationVar(&ttl, "ttl", 0, "TTL of the fleet's leases"+ttlDefault)
+	command.Flags().DurationVar(&ttl, "ttl", 0, "TTL of the fleet's leases"+cli.TTLDefault)
 	command.Flags().DurationVar(&stale, "stale", admin.QuietAfter,
 		"report handlers that write no checkpoint for this long while others do")
 	return command
 }
 
-func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Duration) error {
+func runDoctor(ctx context.Context, a *cli.App, f *outputFlags, ttl, stale time.Duration) error {
 	var findings []inspect.Finding
-	err := a.withCluster(ctx, func(connected *cluster.Cluster, store *groups.Store) error {
+	err := a.WithCluster(ctx, func(connected *cluster.Cluster, store *groups.Store) error {
 		findings = doctor.Examine(ctx, doctor.Config{
-			Client: connected.Client, Store: store, Prefix: a.etcd.Prefix, User: connect.RedactUser(a.etcd.User),
-			Private: a.etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.etcd.Check(ctx, connected.Client),
+			Client: connected.Client, Store: store, Prefix: a.Etcd.Prefix, User: connect.RedactUser(a.Etcd.User),
+			Private: a.Etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.Etcd.Check(ctx, connected.Client),
 		})
 
 		return ctx.Err()
@@ -73,7 +75,7 @@ func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Durati
 	}
 
 	problemCount := len(lists.Filter(findings, func(f inspect.Finding) bool { return f.Severity == inspect.Problem }))
-	err = a.show(f, findings, func(page *inspect.Page) {
+	err = show(a, f, findings, func(page *inspect.Page) {
 		page.Findings(lists.Map(findings, func(f inspect.Finding) inspect.Finding {
 			f.What = f.About + ": " + f.What
 			return f

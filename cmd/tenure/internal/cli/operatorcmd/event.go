@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -32,9 +33,10 @@ The record holds the event's position and error. To print the event itself:
 
     tenure peek --group orders/support --partition 7 --from sequence:812 --count 1`
 
-func (a *app) eventCommand() *cobra.Command {
-	return commands("event", "Skip events, and list and forget skipped ones", eventHelp,
-		a.eventSkipCommand(), a.eventListCommand(), a.eventForgetCommand())
+// Event returns the command "tenure event", with its subcommands.
+func Event(a *cli.App) *cobra.Command {
+	return cli.Parent("event", "Skip events, and list and forget skipped ones", eventHelp,
+		eventSkipCommand(a), eventListCommand(a), eventForgetCommand(a))
 }
 
 const eventSkipHelp = `Skip an event that cannot be handled, and keep a record of it.
@@ -63,7 +65,7 @@ type skipFlags struct {
 	anyEvent bool
 }
 
-func (a *app) eventSkipCommand() *cobra.Command {
+func eventSkipCommand(a *cli.App) *cobra.Command {
 	f := skipFlags{rewriteFlags: rewriteFlags{force: true}}
 
 	command := &cobra.Command{
@@ -77,7 +79,7 @@ func (a *app) eventSkipCommand() *cobra.Command {
 				return problem.MisuseWith(fmt.Sprintf("%q is not a sequence number", args[2]), showBlocker(args[0], args[1]))
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
+			return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
 				return s.skipEvent(f, args[1], event)
 			})
 		},
@@ -86,7 +88,7 @@ func (a *app) eventSkipCommand() *cobra.Command {
 	f.defineNoOffset(command.Flags())
 	command.Flags().BoolVar(&f.anyEvent, "force", false, "skip the event even if it is not known to block the partition")
 	command.Flags().StringVar(&f.offset, "offset", "", "the event's `offset`, for a program that resumes at offsets")
-	return a.takes(command, groupArgument(), partitionArgument(), argument{name: "SEQUENCE-NUMBER"})
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument(), cli.TextArgument("SEQUENCE-NUMBER"))
 }
 
 func showBlocker(group, partition string) advice.Advice {
@@ -122,7 +124,7 @@ func (s *groupScope) skipEvent(f skipFlags, partition string, event int64) error
 
 	isSame := func(e groups.SkippedEvent) bool { return e.SequenceNumber == event && e.Stream == skipped.Stream }
 	if i := slices.IndexFunc(earlier, isSame); i >= 0 {
-		s.notef("the event already has a record, which a skip replaces: %s", record.Encode(earlier[i]))
+		s.Notef("the event already has a record, which a skip replaces: %s", record.Encode(earlier[i]))
 	}
 
 	err = s.rewrite(rewrite{
@@ -145,7 +147,7 @@ func (s *groupScope) skipEvent(f skipFlags, partition string, event int64) error
 		return err
 	}
 
-	s.advise(advice.Run(describeSkip(since, c, event)+" After an undo, also remove its record:",
+	s.Advise(advice.Run(describeSkip(since, c, event)+" After an undo, also remove its record:",
 		"tenure event forget", group, partition, number))
 	return nil
 }
@@ -225,8 +227,8 @@ func skippedEventOf(e groups.SkippedEvent) skippedEvent {
 	}
 }
 
-func (a *app) eventListCommand() *cobra.Command {
-	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+func eventListCommand(a *cli.App) *cobra.Command {
+	command := viewCommand(a, &outputFlags{}, &cobra.Command{
 		Use: "list", Short: "List skipped events and why they were skipped",
 		Example: "  tenure event list orders/billing\n  tenure event list ns.servicebus.windows.net/orders/billing",
 	}, func(v *view, _ []string) error {
@@ -255,13 +257,13 @@ func (a *app) eventListCommand() *cobra.Command {
 		})
 	})
 
-	return a.takes(command, groupArgument())
+	return a.Takes(command, cli.GroupArgument())
 }
 
 const eventForgetHelp = `Remove the records of skipped events: of one event, of a partition, or with --all of the group.
 The command first prints them to standard output, one JSON object per line. Nothing restores them.`
 
-func (a *app) eventForgetCommand() *cobra.Command {
+func eventForgetCommand(a *cli.App) *cobra.Command {
 	var all bool
 	command := &cobra.Command{
 		Use: "forget", Short: "Remove the records of skipped events",
@@ -273,12 +275,13 @@ func (a *app) eventForgetCommand() *cobra.Command {
 				return problem.MisuseWith("specify either a partition or --all", listSkipped(args[0]))
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.forgetSkipped(args[1:]) })
+			return withGroup(command.Context(), a, args[0], func(s *groupScope) error { return s.forgetSkipped(args[1:]) })
 		},
 	}
 
 	command.Flags().BoolVar(&all, "all", false, "remove the records of all partitions")
-	return a.takes(command, groupArgument(), partitionArgument().optional(), argument{name: "SEQUENCE-NUMBER"}.optional())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Optional(),
+		cli.TextArgument("SEQUENCE-NUMBER").Optional())
 }
 
 func listSkipped(group string) advice.Advice {
@@ -303,7 +306,7 @@ func (s *groupScope) forgetSkipped(args []string) error {
 
 	// As with --watch, each object is on one line.
 	for _, event := range selected {
-		if err := s.show(&outputFlags{output: outputJSON, watch: true}, skippedEventOf(event), nil); err != nil {
+		if err := show(s.App, &outputFlags{output: cli.OutputJSON, watch: true}, skippedEventOf(event), nil); err != nil {
 			return fmt.Errorf("nothing was removed: %w", err)
 		}
 	}
@@ -312,6 +315,6 @@ func (s *groupScope) forgetSkipped(args []string) error {
 		return err
 	}
 
-	s.notef("%s", screen.Count(len(selected), "record removed", "records removed"))
+	s.Notef("%s", screen.Count(len(selected), "record removed", "records removed"))
 	return nil
 }

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"context"
@@ -12,55 +12,21 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
-	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // readLimit is the timeout for reading or changing records in etcd.
 const readLimit = time.Minute
 
-// withReader connects to etcd and runs work with a store that cannot claim.
-func (a *app) withReader(ctx context.Context, work func(*groups.Store) error) error {
-	return a.withCluster(ctx, func(_ *cluster.Cluster, store *groups.Store) error { return work(store) })
-}
-
-// withCluster is like withReader, but also passes the connection to work.
-func (a *app) withCluster(ctx context.Context, work func(*cluster.Cluster, *groups.Store) error) (err error) {
-	connected, err := cluster.Connect(ctx, a.etcd, a.log)
-	if err != nil {
-		return stopped(ctx, err)
-	}
-
-	defer func() { err = errors.Join(err, connected.Close()) }()
-
-	store, err := groups.Open(connected.Client, a.etcd.Prefix, a.log.Named("store"))
-	if err != nil {
-		return fmt.Errorf("create the store: %w", err)
-	}
-	defer store.Close()
-
-	return stopped(ctx, connected.Explain(work(connected, store)))
-}
-
-// stopped returns errStopped if a signal caused err, and err otherwise.
-func stopped(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil {
-		return errStopped
-	}
-
-	return err
-}
-
 // groupScope is what a command that operates on one group works with. It is valid until the command's work returns.
 type groupScope struct {
-	*app
+	*cli.App
 
 	ctx    context.Context // canceled by a signal
 	store  *groups.Store
@@ -80,8 +46,8 @@ type groupScope struct {
 
 // withGroup calls work for a group, which must exist. A name without a namespace also matches an event hub's group, as
 // long as the match is unique.
-func (a *app) withGroup(ctx context.Context, text string, work func(*groupScope) error) error {
-	return a.withAnyGroup(ctx, text, func(s *groupScope) error {
+func withGroup(ctx context.Context, a *cli.App, text string, work func(*groupScope) error) error {
+	return withAnyGroup(ctx, a, text, func(s *groupScope) error {
 		return s.find(work, func(all []*groups.Snapshot) error {
 			// If a program behind the gateway stops before its first checkpoint, its group has only a control. It is listed,
 			// so the operator must be able to delete it.
@@ -89,7 +55,7 @@ func (a *app) withGroup(ctx context.Context, text string, work func(*groupScope)
 				return work(s)
 			}
 
-			return inspect.Unknown("group", s.group.String(), "under "+a.etcd.Prefix, groupNames(all), inspect.ListGroups())
+			return inspect.Unknown("group", s.group.String(), "under "+a.Etcd.Prefix, groupNames(all), inspect.ListGroups())
 		})
 	})
 }
@@ -110,7 +76,7 @@ func (s *groupScope) find(work func(*groupScope) error, otherwise func(all []*gr
 	case 0:
 		return otherwise(all)
 	case 1:
-		s.notef("using group %v for %s", fitting[0].Group, s.called)
+		s.Notef("using group %v for %s", fitting[0].Group, s.called)
 		s.group = fitting[0].Group
 		return s.follow(work)
 	}
@@ -121,7 +87,7 @@ func (s *groupScope) find(work func(*groupScope) error, otherwise func(all []*gr
 
 // withAnyGroup calls work for a group, which need not exist. It prefers an existing group with the exact spelling to
 // the case-folded one, because the libraries fold only the names of event hubs.
-func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupScope) error) error {
+func withAnyGroup(ctx context.Context, a *cli.App, text string, work func(*groupScope) error) error {
 	folded, err := readGroup(text)
 	if err != nil {
 		return err
@@ -130,7 +96,7 @@ func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupSco
 	// readGroup has validated the name.
 	exact, _ := tenure.ParseGroup(text)
 
-	return a.withReader(ctx, func(store *groups.Store) error {
+	return a.WithReader(ctx, func(store *groups.Store) error {
 		group := folded
 		if exact != folded {
 			exists, err := groupExists(ctx, store, exact)
@@ -143,7 +109,7 @@ func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupSco
 			}
 		}
 
-		scope := &groupScope{app: a, ctx: ctx, store: store, group: group, called: text, trustedNamespace: folded.Namespace}
+		scope := &groupScope{App: a, ctx: ctx, store: store, group: group, called: text, trustedNamespace: folded.Namespace}
 		return scope.follow(work)
 	})
 }
@@ -181,8 +147,8 @@ func (s *groupScope) follow(work func(*groupScope) error) (err error) {
 
 	// If etcd fails while a command waits or watches, the mirror just stays silent, so the pulse logs that. It starts
 	// after a delay, because most commands exit sooner and report etcd's state themselves.
-	s.pulse = s.newPulse(s.store)
-	s.pulse.Log = s.log
+	s.pulse = newPulse(s.App, s.store)
+	s.pulse.Log = s.Log
 	s.pulse.Delay = time.Second
 	defer background.Start(s.ctx, s.pulse.Follow)()
 
@@ -208,7 +174,7 @@ func isShortFor(text string, group tenure.Group) bool {
 		return false
 	}
 
-	return sameGroup(url.PathEscape(group.Namespace)+"/"+text, group)
+	return cli.SameGroup(url.PathEscape(group.Namespace)+"/"+text, group)
 }
 
 func groupNames(all []*groups.Snapshot) []string {
@@ -231,45 +197,26 @@ func listGroups(ctx context.Context, store *groups.Store) ([]*groups.Snapshot, e
 
 // reportEtcd prints a banner if etcd is unusable for a fleet. The records still look healthy in that case, so the
 // banner is printed last, where it is most visible.
-func (a *app) reportEtcd(ctx context.Context, store *groups.Store, all ...*groups.Snapshot) {
-	banner := a.etcd.Check(ctx, store.Session.Client).Banner(time.Now(), lists.Map(all, inspect.New)...)
+func reportEtcd(ctx context.Context, a *cli.App, store *groups.Store, all ...*groups.Snapshot) {
+	banner := a.Etcd.Check(ctx, store.Session.Client).Banner(time.Now(), lists.Map(all, inspect.New)...)
 	if banner.What != "" {
-		page := a.newPage(widthOf(a.stderr))
+		page := a.NewPage(cli.WidthOf(a.Stderr))
 		page.Findings([]inspect.Finding{banner})
-		_, _ = a.stderr.Write(page.Bytes())
+		_, _ = a.Stderr.Write(page.Bytes())
 	}
 }
 
-const groupUsage = "`topic/group` that the processes share, or namespace/topic/group"
-
 // readGroup parses the argument GROUP.
 func readGroup(text string) (tenure.Group, error) {
-	group, err := parseGroup(text)
+	group, err := cli.ParseGroup(text)
 	if err != nil {
 		do := inspect.ListGroups()
-		do.Text = strings.TrimSpace(shellExpansionHint(text) + " " + do.Text)
+		do.Text = strings.TrimSpace(cli.ShellExpansionHint(text) + " " + do.Text)
 
 		return group, &problem.Error{Kind: problem.Usage, What: "GROUP", Err: err, Do: do}
 	}
 
 	return group, nil
-}
-
-// shellExpansionHint returns a sentence if the shell probably expanded part of a group name.
-func shellExpansionHint(text string) string {
-	if strings.HasSuffix(text, "/") {
-		return "A shell replaces $default unless the name is in single quotes: " + shell.Quote(text+"$default") + "."
-	}
-
-	return ""
-}
-
-// parseGroup parses a group name. Names that may belong to Event Hubs are case-folded, because it ignores case.
-func parseGroup(text string) (tenure.Group, error) {
-	group, err := tenure.ParseGroup(text)
-
-	// The error already describes the name.
-	return record.FoldGroup(group), err
 }
 
 // findMember returns the member with an owner ID, or with a displayed name that is unique.

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -24,25 +25,26 @@ import (
 const groupHelp = `Show and delete the groups that share an etcd. GROUP is namespace/hub/group, or topic/group in the
 namespace "local". You can omit any other namespace too if the rest of the name is unique.`
 
-func (a *app) groupCommand() *cobra.Command {
-	return commands("group", "Show and delete the groups that share an etcd", groupHelp,
-		a.groupListCommand(), a.groupShowCommand(), a.groupStuckAfterCommand(), a.groupDeleteCommand())
+// Group returns the command "tenure group", with its subcommands.
+func Group(a *cli.App) *cobra.Command {
+	return cli.Parent("group", "Show and delete the groups that share an etcd", groupHelp,
+		groupListCommand(a), groupShowCommand(a), groupStuckAfterCommand(a), groupDeleteCommand(a))
 }
 
-func (a *app) groupListCommand() *cobra.Command {
+func groupListCommand(a *cli.App) *cobra.Command {
 	var f outputFlags
 	command := &cobra.Command{
 		Use: "list", Short: "List the groups that share this prefix",
 		Example: "  tenure group list --endpoints localhost:2379\n  tenure group list -o json",
 		RunE: func(command *cobra.Command, _ []string) error {
 			ctx := command.Context()
-			return a.withReader(ctx, func(store *groups.Store) error {
+			return a.WithReader(ctx, func(store *groups.Store) error {
 				all, err := listGroups(ctx, store)
 				if err != nil {
 					return err
 				}
 
-				return a.showGroups(ctx, store, &f, all)
+				return showGroups(ctx, a, store, &f, all)
 			})
 		},
 	}
@@ -52,15 +54,15 @@ func (a *app) groupListCommand() *cobra.Command {
 }
 
 // showGroups prints a table of groups, followed by their problems and those of etcd.
-func (a *app) showGroups(ctx context.Context, store *groups.Store, f *outputFlags, all []*groups.Snapshot) error {
-	defer a.reportEtcd(ctx, store, all...)
+func showGroups(ctx context.Context, a *cli.App, store *groups.Store, f *outputFlags, all []*groups.Snapshot) error {
+	defer reportEtcd(ctx, a, store, all...)
 
 	views := lists.Map(all, inspect.New)
 	listed := lists.Map(views, func(v *inspect.View) inspect.Group { return v.Summary })
 
-	return a.show(f, listed, func(page *inspect.Page) {
+	return show(a, f, listed, func(page *inspect.Page) {
 		if len(listed) == 0 {
-			page.Linef("There are no groups under %s.", a.etcd.Prefix)
+			page.Linef("There are no groups under %s.", a.Etcd.Prefix)
 			return
 		}
 
@@ -69,13 +71,13 @@ func (a *app) showGroups(ctx context.Context, store *groups.Store, f *outputFlag
 	})
 }
 
-func (a *app) groupShowCommand() *cobra.Command {
-	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+func groupShowCommand(a *cli.App) *cobra.Command {
+	command := viewCommand(a, &outputFlags{}, &cobra.Command{
 		Use: "show", Short: "Show a group: its problems, members, cordons, drains, pins and pauses",
 		Example: "  tenure group show orders/billing",
 	}, (*view).group)
 
-	return a.takes(command, groupArgument())
+	return a.Takes(command, cli.GroupArgument())
 }
 
 // groupDetails is the output of "tenure group show".
@@ -134,15 +136,15 @@ The command first prints the checkpoints, with the results and attempts of job p
 output. "tenure checkpoint import" restores those, and the group's kind. It does not restore the
 other records, such as skipped events, pauses and pins, which the command lists on standard error.`
 
-func (a *app) groupDeleteCommand() *cobra.Command {
+func groupDeleteCommand(a *cli.App) *cobra.Command {
 	var dryRun bool
-	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
+	command := operatorCommand(a, &operatorFlags{}, &cobra.Command{
 		Use: "delete", Short: "Delete all records of a group", Long: groupDeleteHelp,
 		Example: "  tenure group delete orders/billing --dry-run\n  tenure group delete orders/billing",
 	}, func(s *operation, _ []string) error { return s.deleteGroup(dryRun) })
 
 	command.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be deleted without deleting it")
-	return a.takes(command, groupArgument())
+	return a.Takes(command, cli.GroupArgument())
 }
 
 func (s *operation) deleteGroup(dryRun bool) error {
@@ -196,7 +198,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	}
 
 	if dryRun {
-		return s.sayf("%v would be deleted: %s", s.group, contents)
+		return s.Sayf("%v would be deleted: %s", s.group, contents)
 	}
 
 	if err := s.printRecords(snapshot, inspect.PartitionNames(snapshot)); err != nil {
@@ -211,7 +213,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 		return fmt.Errorf("delete the group: %w", err)
 	}
 
-	s.notef("%v was deleted: %s", s.group, contents)
+	s.Notef("%v was deleted: %s", s.group, contents)
 	s.adviseImport(snapshot)
 	return nil
 }
@@ -231,7 +233,7 @@ func (s *groupScope) noteUnrestorable(snapshot *groups.Snapshot, foreign []strin
 	isSafe := lists.KeyBy(safe, func(key string) string { return key })
 	for _, kv := range all {
 		if _, found := isSafe[string(kv.Key)]; !found {
-			s.notef("an import cannot restore %s: %s", kv.Key, kv.Value)
+			s.Notef("an import cannot restore %s: %s", kv.Key, kv.Value)
 		}
 	}
 

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -25,7 +26,7 @@ LIMIT is one of:
 A Loop's ackWait, a batch's wait, the interval of Poll and a stall limit are added to it. A restart
 of the monitor starts its clocks over, so a long limit can page that much later.`
 
-func (a *app) groupStuckAfterCommand() *cobra.Command {
+func groupStuckAfterCommand(a *cli.App) *cobra.Command {
 	command := &cobra.Command{
 		Use: "stuck-after", Short: "Set how long a group may make no progress before it pages", Long: stuckAfterHelp,
 		Example: "  tenure group stuck-after orders/billing 26h\n  tenure group stuck-after orders/billing default",
@@ -36,9 +37,9 @@ func (a *app) groupStuckAfterCommand() *cobra.Command {
 			}
 
 			set := func(s *groupScope) error { return s.setStuckAfter(limit) }
-			return a.withAnyGroup(command.Context(), args[0], func(s *groupScope) error {
+			return withAnyGroup(command.Context(), a, args[0], func(s *groupScope) error {
 				return s.find(set, func([]*groups.Snapshot) error {
-					s.log.Warn("the group is new; the limit applies to consumers with exactly this name, and those of an "+
+					s.Log.Warn("the group is new; the limit applies to consumers with exactly this name, and those of an "+
 						"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
 					return set(s)
 				})
@@ -46,7 +47,7 @@ func (a *app) groupStuckAfterCommand() *cobra.Command {
 		},
 	}
 
-	return a.takes(command, groupArgument(), argument{name: "LIMIT"})
+	return a.Takes(command, cli.GroupArgument(), cli.TextArgument("LIMIT"))
 }
 
 // parseStuckAfter returns a value for [groups.Controls].StuckAfter.
@@ -72,7 +73,7 @@ func (s *groupScope) setStuckAfter(limit time.Duration) error {
 		return fmt.Errorf("set the limit: %w", err)
 	}
 
-	return s.show(&outputFlags{}, nil, func(page *inspect.Page) {
+	return show(s.App, &outputFlags{}, nil, func(page *inspect.Page) {
 		page.Linef("group %v: %s", s.group, inspect.DescribeLimit(limit))
 	})
 }

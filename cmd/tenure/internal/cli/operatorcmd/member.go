@@ -1,20 +1,22 @@
-package main
+package operatorcmd
 
 import (
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 )
 
 const memberHelp = "Show and control the members of a group: the processes that share its partitions."
 
-func (a *app) memberCommand() *cobra.Command {
-	return commands("member", "Show and control the members of a group", memberHelp,
-		a.memberListCommand(), a.memberShowCommand(), a.memberCordonCommand(), a.memberUncordonCommand(),
-		a.memberDrainCommand())
+// Member returns the command "tenure member", with its subcommands.
+func Member(a *cli.App) *cobra.Command {
+	return cli.Parent("member", "Show and control the members of a group", memberHelp,
+		memberListCommand(a), memberShowCommand(a), memberCordonCommand(a), memberUncordonCommand(a),
+		memberDrainCommand(a))
 }
 
 const memberListHelp = `List a group's members, SDK clients that own partitions, and absent members whose partitions are
@@ -29,8 +31,8 @@ WHY has the error.
 
 With --watch, the command prints a line for each change instead of the list.`
 
-func (a *app) memberListCommand() *cobra.Command {
-	command := a.viewCommand(&outputFlags{changes: inspect.MemberChanges}, &cobra.Command{
+func memberListCommand(a *cli.App) *cobra.Command {
+	command := viewCommand(a, &outputFlags{changes: inspect.MemberChanges}, &cobra.Command{
 		Use: "list", Short: "List a group's members", Long: memberListHelp,
 		Example: "  tenure member list orders/billing\n  tenure member list orders/billing --watch -o json",
 	}, func(v *view, _ []string) error {
@@ -38,16 +40,16 @@ func (a *app) memberListCommand() *cobra.Command {
 		return v.print(members, func(page *inspect.Page) { page.Table(inspect.MemberTable(members, v.now)) })
 	})
 
-	return a.takes(command, groupArgument())
+	return a.Takes(command, cli.GroupArgument())
 }
 
-func (a *app) memberShowCommand() *cobra.Command {
-	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+func memberShowCommand(a *cli.App) *cobra.Command {
+	command := viewCommand(a, &outputFlags{}, &cobra.Command{
 		Use: "show", Short: "Show a member and its partitions",
 		Example: "  tenure member show orders/billing pod-1",
 	}, (*view).member)
 
-	return a.takes(command, groupArgument(), memberArgument())
+	return a.Takes(command, cli.GroupArgument(), cli.MemberArgument())
 }
 
 // memberDetails is the output of "tenure member show".

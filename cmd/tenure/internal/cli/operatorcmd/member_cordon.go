@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -19,20 +20,20 @@ own, up to their share. The cordon applies to the owner ID and survives restarts
 
 To let a new fleet start idle, cordon its owner IDs with --force before you start it.`
 
-func (a *app) memberCordonCommand() *cobra.Command {
+func memberCordonCommand(a *cli.App) *cobra.Command {
 	f := operatorFlags{sets: true}
-	command := a.operatorCommand(&f, &cobra.Command{
+	command := operatorCommand(a, &f, &cobra.Command{
 		Use: "cordon", Short: "Stop members from getting more partitions", Long: cordonHelp,
 		Example: `  tenure member cordon orders/billing pod-1 --reason "node restarts at noon" --for 2h`,
 	}, (*operation).cordon)
 
 	command.Flags().BoolVar(&f.force, "force", false, "also accept owner IDs that have not joined yet")
-	return a.takes(command, groupArgument(), memberArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.MemberArgument().Repeated())
 }
 
 func (s *operation) cordon(members []string) error {
 	if err := control.Check(s.mirror.Snapshot(), "member", members...); err != nil && !s.flags.force {
-		s.notef("to cordon a member before it joins, add --force")
+		s.Notef("to cordon a member before it joins, add --force")
 		return err
 	}
 
@@ -43,13 +44,13 @@ func (s *operation) cordon(members []string) error {
 	return s.sayEach("member", members, saying("is cordoned and gets no more partitions"))
 }
 
-func (a *app) memberUncordonCommand() *cobra.Command {
-	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
+func memberUncordonCommand(a *cli.App) *cobra.Command {
+	command := operatorCommand(a, &operatorFlags{}, &cobra.Command{
 		Use: "uncordon", SuggestFor: []string{"undrain", "resume"}, Short: "Lift a cordon or a drain",
 		Example: "  tenure member uncordon orders/billing pod-1",
 	}, (*operation).uncordon)
 
-	return a.takes(command, groupArgument(), memberArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.MemberArgument().Repeated())
 }
 
 func (s *operation) uncordon(members []string) error {
@@ -77,15 +78,15 @@ until "tenure member uncordon", or for the duration given by --for.
 Exit status 1 means that after --timeout the members still owned partitions, or that no other member
 had taken them. The drain continues regardless. Repeat the command to wait again.`
 
-func (a *app) memberDrainCommand() *cobra.Command {
+func memberDrainCommand(a *cli.App) *cobra.Command {
 	f := operatorFlags{sets: true, until: "other members own their partitions", doing: "draining", request: "drain"}
-	command := a.operatorCommand(&f, &cobra.Command{
+	command := operatorCommand(a, &f, &cobra.Command{
 		Use: "drain", SuggestFor: []string{"evict", "stop", "remove", "delete"},
 		Short: "Move all partitions off members", Long: drainHelp,
 		Example: `  tenure member drain orders/billing pod-1 --reason "bad disk"`,
 	}, (*operation).drain)
 
-	return a.takes(command, groupArgument(), memberArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.MemberArgument().Repeated())
 }
 
 func (s *operation) drain(members []string) error {

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
@@ -51,27 +52,28 @@ const monitorExamples = `  # Show all groups at http://localhost:9090
 
 // monitorFlags are the flags of "tenure monitor".
 type monitorFlags struct {
-	statusFlags
+	cli.StatusFlags
 
 	secrets      monitor.Secrets
 	publicErrors bool
 	stuckAfter   time.Duration
 }
 
-func (a *app) monitorCommand() *cobra.Command {
+// Monitor returns the command "tenure monitor".
+func Monitor(a *cli.App) *cobra.Command {
 	var f monitorFlags
 	command := &cobra.Command{
 		Use: "monitor", Short: "Serve a web page, metrics and autoscaling data for all groups", Long: monitorHelp,
 		Example: monitorExamples,
 
-		PersistentPreRunE: a.startAs(startup{serves: true}),
+		PersistentPreRunE: a.StartAs(cli.Startup{Serves: true}),
 		RunE: func(command *cobra.Command, _ []string) error {
-			return a.monitor(command.Context(), f, command.Flags().Changed)
+			return runMonitor(command.Context(), a, f, command.Flags().Changed)
 		},
 	}
 
 	flags := command.Flags()
-	f.define(flags, "localhost:9090",
+	f.Define(flags, "localhost:9090",
 		"serve the page, /metrics, /replicas, /healthz and /readyz on this `address`")
 	flags.StringVar(&f.secrets.Folder, "connection-string-dir", "",
 		"`directory` with one Event Hubs connection string per file")
@@ -85,45 +87,45 @@ func (a *app) monitorCommand() *cobra.Command {
 	return command
 }
 
-func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag string) bool) (err error) {
-	if f.secrets.Hub, err = hubconn.FindCredentials("", a.lookup.get, a.log); err != nil {
+func runMonitor(ctx context.Context, a *cli.App, f monitorFlags, given func(flag string) bool) (err error) {
+	if f.secrets.Hub, err = hubconn.FindCredentials("", a.Lookup.Get, a.Log); err != nil {
 		return err
 	}
 
-	p := &problems{given: given}
-	f.check(p)
-	p.wantf(f.metricsAddr != "", "--metrics-addr must not be empty; omit it for localhost:9090")
-	p.wantf(f.stuckAfter >= time.Minute, "--stuck-after must be at least 1m, not %v", f.stuckAfter)
-	if err = p.err(); err != nil {
+	p := &cli.Problems{Given: given}
+	f.Check(p)
+	p.Wantf(f.MetricsAddr != "", "--metrics-addr must not be empty; omit it for localhost:9090")
+	p.Wantf(f.stuckAfter >= time.Minute, "--stuck-after must be at least 1m, not %v", f.stuckAfter)
+	if err = p.Err(); err != nil {
 		return err
 	}
 
 	// Most of the heap stays in use, and by default it would double between two collections.
-	if _, isSet := a.lookup("GOGC"); !isSet {
+	if _, isSet := a.Lookup("GOGC"); !isSet {
 		debug.SetGCPercent(50)
 	}
 
 	// Listen before connecting, so that probes get a response while the monitor waits for etcd.
-	served, err := a.serveStatus(f.statusFlags)
+	served, err := a.ServeStatus(f.StatusFlags)
 	if err != nil {
 		return err
 	}
 	defer served.Close()
 
-	return a.withReader(ctx, func(store *groups.Store) error {
-		return unlessEnded(ctx, a.monitorGroups(ctx, f, served, store))
+	return a.WithReader(ctx, func(store *groups.Store) error {
+		return cli.UnlessEnded(ctx, monitorGroups(ctx, a, f, served, store))
 	})
 }
 
 // monitorGroups follows all groups and serves them, until ctx is canceled.
-func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.Server, store *groups.Store) error {
+func monitorGroups(ctx context.Context, a *cli.App, f monitorFlags, served *status.Server, store *groups.Store) error {
 	groups := monitor.NewGroups()
 	groups.PublicErrors = f.publicErrors
 	groups.StuckAfter = f.stuckAfter
 
-	pulse := a.newPulse(store)
-	pulse.Log = a.log
-	hubs := monitor.NewHubs(ctx, f.secrets, groups, a.log.Named("hubs"))
+	pulse := newPulse(a, store)
+	pulse.Log = a.Log
+	hubs := monitor.NewHubs(ctx, f.secrets, groups, a.Log.Named("hubs"))
 	defer hubs.Close()
 	defer background.Start(ctx, pulse.Follow)()
 	defer background.Start(ctx, func(ctx context.Context) { groups.Observe(ctx, pulse, hubs) })()
@@ -135,7 +137,7 @@ func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.
 	page := monitor.Page{Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: groups.ParseName}
 
 	// Metrics and the page would be wrong until all groups have been read, so they start only then.
-	quota := &monitor.Quota{Store: store, Groups: groups, Log: a.log}
+	quota := &monitor.Quota{Store: store, Groups: groups, Log: a.Log}
 	stopQuota := func() {}
 	defer func() { stopQuota() }()
 
@@ -146,10 +148,10 @@ func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.
 			Ready:   pulse.Err, Page: page.Handler(),
 		})
 
-		a.log.Info("serving page", zap.String("url", served.URL()))
+		a.Log.Info("serving page", zap.String("url", served.URL()))
 	})
 }
 
-func (a *app) newPulse(store *groups.Store) *monitor.Pulse {
-	return monitor.NewPulse(func(ctx context.Context) inspect.Etcd { return a.etcd.Check(ctx, store.Session.Client) })
+func newPulse(a *cli.App, store *groups.Store) *monitor.Pulse {
+	return monitor.NewPulse(func(ctx context.Context) inspect.Etcd { return a.Etcd.Check(ctx, store.Session.Client) })
 }

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"cmp"
@@ -13,10 +13,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 )
@@ -51,10 +51,10 @@ func (f *operatorFlags) define(command *cobra.Command) {
 }
 
 func (f *operatorFlags) check(*cobra.Command, []string) error {
-	var p problems
-	p.wantf(f.lasts == 0 || f.lasts >= time.Second, "--for must be at least 1s, not %v", f.lasts)
-	p.wantf(f.timeout >= 0, "--timeout must be at least 0, not %v", f.timeout)
-	return p.err()
+	var p cli.Problems
+	p.Wantf(f.lasts == 0 || f.lasts >= time.Second, "--for must be at least 1s, not %v", f.lasts)
+	p.Wantf(f.timeout >= 0, "--timeout must be at least 0, not %v", f.timeout)
+	return p.Err()
 }
 
 // operator returns user@host, which is recorded with each change.
@@ -79,12 +79,12 @@ type operation struct {
 }
 
 // operatorCommand returns a command that controls members or partitions.
-func (a *app) operatorCommand(
-	f *operatorFlags, command *cobra.Command, work func(s *operation, names []string) error,
+func operatorCommand(
+	a *cli.App, f *operatorFlags, command *cobra.Command, work func(s *operation, names []string) error,
 ) *cobra.Command {
 	f.define(command)
 	command.RunE = func(command *cobra.Command, args []string) error {
-		return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
+		return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
 			return work(&operation{groupScope: s, flags: f}, slices.Compact(args[1:]))
 		})
 	}
@@ -148,7 +148,7 @@ func (s *operation) await(ids []string, check goal) error {
 
 		if progress := fmt.Sprintf("%d left (%s): %s", len(left), inspect.Some(left, 8), why.what); progress != printed {
 			printed = progress
-			s.notef("%s: %s", s.flags.doing, progress)
+			s.Notef("%s: %s", s.flags.doing, progress)
 		}
 
 		select {
@@ -172,7 +172,7 @@ func (s *operation) await(ids []string, check goal) error {
 
 // checkEtcd returns an error unless etcd responds to a linearizable read.
 func (s *operation) checkEtcd() error {
-	ctx, cancel := context.WithTimeout(s.ctx, s.etcd.DialTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, s.Etcd.DialTimeout)
 	defer cancel()
 
 	if _, err := s.store.Session.Txn.Record(ctx, s.store.KindKey(s.group)); err != nil {
@@ -278,14 +278,10 @@ func (s *operation) seeMembers() advice.Advice {
 		"tenure member list", s.group.String())
 }
 
-func (a *app) sayf(format string, values ...any) error {
-	return a.print(screen.Printable(fmt.Sprintf(format, values...)) + "\n")
-}
-
 // sayEach prints a line for each name. noun is "member" or "partition".
 func (s *operation) sayEach(noun string, names []string, result func(name string) string) error {
 	for _, name := range names {
-		if err := s.sayf("%s %s %s", noun, name, result(name)); err != nil {
+		if err := s.Sayf("%s %s %s", noun, name, result(name)); err != nil {
 			return err
 		}
 	}

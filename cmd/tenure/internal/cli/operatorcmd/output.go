@@ -1,24 +1,16 @@
-package main
+package operatorcmd
 
 import (
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
-)
-
-// The values of --output.
-const (
-	outputTable = "table"
-	outputWide  = "wide"
-	outputJSON  = "json"
 )
 
 // outputFlags are the flags of commands that show records.
@@ -32,7 +24,7 @@ type outputFlags struct {
 }
 
 func (f *outputFlags) define(command *cobra.Command) {
-	command.Flags().StringVarP(&f.output, "output", "o", outputTable, f.formats())
+	command.Flags().StringVarP(&f.output, "output", "o", cli.OutputTable, f.formats())
 	if f.changes != nil {
 		command.Flags().BoolVarP(&f.watch, "watch", "w", false, "print a line for each change until you press Ctrl-C")
 	}
@@ -49,7 +41,7 @@ func (f *outputFlags) formats() string {
 }
 
 func (f *outputFlags) check(*cobra.Command, []string) error {
-	isValid := f.output == outputTable || f.output == outputJSON || (f.wide && f.output == outputWide)
+	isValid := f.output == cli.OutputTable || f.output == cli.OutputJSON || (f.wide && f.output == cli.OutputWide)
 	if isValid {
 		return nil
 	}
@@ -67,17 +59,17 @@ type view struct {
 }
 
 // viewCommand returns a command that shows a group.
-func (a *app) viewCommand(
-	f *outputFlags, command *cobra.Command, work func(v *view, args []string) error,
+func viewCommand(
+	a *cli.App, f *outputFlags, command *cobra.Command, work func(v *view, args []string) error,
 ) *cobra.Command {
 	f.define(command)
 	command.RunE = func(command *cobra.Command, args []string) error {
-		return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
+		return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
 			if f.watch {
 				return s.showChanges(f)
 			}
 
-			defer s.reportEtcd(s.ctx, s.store, s.mirror.Snapshot())
+			defer reportEtcd(s.ctx, s.App, s.store, s.mirror.Snapshot())
 
 			return work(&view{groupScope: s, outputFlags: f, snapshot: s.mirror.Snapshot(), now: time.Now()}, args)
 		})
@@ -88,16 +80,16 @@ func (a *app) viewCommand(
 
 // print prints value as JSON, or the page rendered by write.
 func (v *view) print(value any, write func(*inspect.Page)) error {
-	return v.show(v.outputFlags, value, func(page *inspect.Page) {
+	return show(v.App, v.outputFlags, value, func(page *inspect.Page) {
 		page.Names = page.NamesOf(v.snapshot)
 		write(page)
 	})
 }
 
 // show prints value as JSON, or the page rendered by write.
-func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
-	page := a.newPage(widthOf(a.stdout))
-	if f.output == outputJSON {
+func show(a *cli.App, f *outputFlags, value any, write func(*inspect.Page)) error {
+	page := a.NewPage(cli.WidthOf(a.Stdout))
+	if f.output == cli.OutputJSON {
 		// --watch prints one object per line.
 		if err := screen.WriteJSON(page, value, !f.watch); err != nil {
 			return err
@@ -106,27 +98,7 @@ func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
 		write(page)
 	}
 
-	return a.print(page.String())
-}
-
-func (a *app) print(text string) error {
-	if _, err := io.WriteString(screen.Escaping(a.stdout), text); err != nil {
-		return fmt.Errorf("write to standard output: %w", err)
-	}
-
-	return nil
-}
-
-// notef prints a line to standard error.
-func (a *app) notef(format string, values ...any) {
-	_, _ = fmt.Fprintln(a.stderr, screen.Printable(fmt.Sprintf(format, values...)))
-}
-
-// advise prints advice to standard error.
-func (a *app) advise(step advice.Advice) {
-	page := a.newPage(widthOf(a.stderr))
-	page.Advise(0, step)
-	_, _ = a.stderr.Write(page.Bytes())
+	return a.Print(page.String())
 }
 
 // showChanges prints the changes of a group until the command is stopped.
@@ -147,12 +119,12 @@ func (s *groupScope) showChanges(f *outputFlags) error {
 
 		// JSON has the owner IDs.
 		var names inspect.Names
-		if f.output != outputJSON {
-			names = s.newPage(widthOf(s.stdout)).NamesOf(before, after)
+		if f.output != cli.OutputJSON {
+			names = s.NewPage(cli.WidthOf(s.Stdout)).NamesOf(before, after)
 		}
 
 		for _, change := range f.changes(before, after, names, time.Now()) {
-			if err := s.show(f, change, func(page *inspect.Page) { page.Linef("%v", change) }); err != nil {
+			if err := show(s.App, f, change, func(page *inspect.Page) { page.Linef("%v", change) }); err != nil {
 				return err
 			}
 		}

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -21,11 +22,12 @@ import (
 
 const partitionHelp = `Show and control the partitions of a group. Members act on pins and pauses immediately.`
 
-func (a *app) partitionCommand() *cobra.Command {
-	return commands("partition", "Show and control the partitions of a group", partitionHelp,
-		a.partitionListCommand(), a.partitionShowCommand(), a.partitionPinCommand(), a.partitionUnpinCommand(),
-		a.partitionPauseCommand(), a.partitionResumeCommand(), a.partitionReleaseCommand(), a.partitionRetryCommand(),
-		a.partitionRemoveCommand())
+// Partition returns the command "tenure partition", with its subcommands.
+func Partition(a *cli.App) *cobra.Command {
+	return cli.Parent("partition", "Show and control the partitions of a group", partitionHelp,
+		partitionListCommand(a), partitionShowCommand(a), partitionPinCommand(a), partitionUnpinCommand(a),
+		partitionPauseCommand(a), partitionResumeCommand(a), partitionReleaseCommand(a), partitionRetryCommand(a),
+		partitionRemoveCommand(a))
 }
 
 const partitionListHelp = `List a group's partitions with their owners, checkpoints, pins and pauses.
@@ -38,16 +40,16 @@ BEHIND is the lag in time: the age of the oldest unhandled event, if the stream 
 With --watch, it prints a line instead whenever an owner or a control changes, or a partition fails,
 recovers or ends. It does not poll etcd.`
 
-func (a *app) partitionListCommand() *cobra.Command {
+func partitionListCommand(a *cli.App) *cobra.Command {
 	var source consume.Flags
-	command := a.viewCommand(&outputFlags{changes: inspect.PartitionChanges, wide: true}, &cobra.Command{
+	command := viewCommand(a, &outputFlags{changes: inspect.PartitionChanges, wide: true}, &cobra.Command{
 		Use: "list", Short: "List a group's partitions, with owners and checkpoints", Long: partitionListHelp,
 		Example: "  tenure partition list orders/billing\n  tenure partition list orders/billing --watch\n" +
 			"  tenure partition list orders/billing --source files:./orders",
 	}, func(v *view, _ []string) error { return v.partitions(&source) })
 
 	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
-	return a.takes(command, groupArgument())
+	return a.Takes(command, cli.GroupArgument())
 }
 
 func (v *view) partitions(source *consume.Flags) error {
@@ -64,7 +66,7 @@ func (v *view) partitions(source *consume.Flags) error {
 
 	group := inspect.New(v.snapshot)
 	if stream != nil {
-		defer closeStream(stream)
+		defer cli.CloseStream(stream)
 
 		lags, err := lagsOf(v.ctx, stream, v.snapshot)
 		if err != nil && len(lags) == 0 {
@@ -72,7 +74,7 @@ func (v *view) partitions(source *consume.Flags) error {
 		}
 
 		if err != nil {
-			v.log.Warn("lag of some partitions unknown",
+			v.Log.Warn("lag of some partitions unknown",
 				zap.Int("partitions", len(group.Partitions)-len(lags)), zap.Error(err))
 		}
 
@@ -80,7 +82,7 @@ func (v *view) partitions(source *consume.Flags) error {
 	}
 
 	return v.print(group.Partitions, func(page *inspect.Page) {
-		page.Table(group.PartitionTable(group.Partitions, page.Names, v.output == outputWide, v.now))
+		page.Table(group.PartitionTable(group.Partitions, page.Names, v.output == cli.OutputWide, v.now))
 		if group.Summary.Job {
 			page.Linef("")
 			page.Linef("%s", group.Summary.Progress())
@@ -91,15 +93,15 @@ func (v *view) partitions(source *consume.Flags) error {
 	})
 }
 
-func (a *app) partitionShowCommand() *cobra.Command {
-	command := a.viewCommand(&outputFlags{}, &cobra.Command{
+func partitionShowCommand(a *cli.App) *cobra.Command {
+	command := viewCommand(a, &outputFlags{}, &cobra.Command{
 		Use: "show", Short: "Show a partition and its former owners",
 		Long: `Show a partition: its owner, its checkpoint, its pin or pause, and its former owners since etcd's
 last compaction.`,
 		Example: "  tenure partition show orders/billing 7",
 	}, (*view).partition)
 
-	return a.takes(command, groupArgument(), partitionArgument())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument())
 }
 
 // partitionDetails is the output of "tenure partition show".
@@ -137,13 +139,13 @@ The command refuses partitions that a running member lists, because it would add
 those that have an owner. Checkpoints are kept in case the partitions return. Use
 "tenure checkpoint delete" to delete them.`
 
-func (a *app) partitionRemoveCommand() *cobra.Command {
-	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
+func partitionRemoveCommand(a *cli.App) *cobra.Command {
+	command := operatorCommand(a, &operatorFlags{}, &cobra.Command{
 		Use: "remove", Short: "Remove partitions from the group's list", Long: removeHelp,
 		Example: "  tenure partition remove orders/billing 6 7",
 	}, (*operation).removePartitions)
 
-	return a.takes(command, groupArgument(), partitionArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated())
 }
 
 func (s *operation) removePartitions(partitions []string) error {
@@ -177,10 +179,10 @@ func (s *operation) removePartitions(partitions []string) error {
 	next := advice.Run("Tables show partitions while they have checkpoints. To delete these:", "tenure checkpoint delete",
 		slices.Concat([]string{s.group.String()}, kept)...)
 
-	page := s.newPage(widthOf(s.stdout))
+	page := s.NewPage(cli.WidthOf(s.Stdout))
 	page.Advise(0, next)
 
-	return s.print(page.String())
+	return s.Print(page.String())
 }
 
 // checkRemovable returns an error if a removal of partitions would not last, or would lift an owner's pause.

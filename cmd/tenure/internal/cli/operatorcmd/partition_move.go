@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -24,16 +25,16 @@ there as long as that member is running, accepts partitions and is not full. Oth
 other members. The pin lasts until "tenure partition unpin", or for the duration given by --for,
 even if the command fails because they have not moved.`
 
-func (a *app) partitionPinCommand() *cobra.Command {
+func partitionPinCommand(a *cli.App) *cobra.Command {
 	f := operatorFlags{sets: true, until: "it owns them", doing: "pinning", request: "pin"}
-	command := a.operatorCommand(&f, &cobra.Command{
+	command := operatorCommand(a, &f, &cobra.Command{
 		Use: "pin --to MEMBER", SuggestFor: []string{"move", "assign"},
 		Short: "Move partitions to a member and keep them there", Long: pinHelp,
 		Example: "  tenure partition pin orders/billing 7 12 --to pod-3 --for 1h",
 	}, (*operation).pin)
 
 	command.Flags().StringVar(&f.to, "to", "", "owner ID of the `member`")
-	return a.takes(command, groupArgument(), partitionArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated())
 }
 
 func (s *operation) pin(partitions []string) error {
@@ -124,12 +125,12 @@ func seePause(group, partition string) advice.Advice {
 		"tenure partition show", group, partition)
 }
 
-func (a *app) partitionUnpinCommand() *cobra.Command {
-	command := a.operatorCommand(&operatorFlags{}, &cobra.Command{
+func partitionUnpinCommand(a *cli.App) *cobra.Command {
+	command := operatorCommand(a, &operatorFlags{}, &cobra.Command{
 		Use: "unpin", Short: "Remove a pin", Example: "  tenure partition unpin orders/billing 7 12",
 	}, (*operation).unpin)
 
-	return a.takes(command, groupArgument(), partitionArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated())
 }
 
 func (s *operation) unpin(partitions []string) error {
@@ -151,25 +152,26 @@ until "tenure partition resume", or for the duration given by --for. SDK clients
 A pause that a partition's owner has set is never replaced. With --all, neither is any other pause
 that does not expire.`
 
-func (a *app) partitionPauseCommand() *cobra.Command {
+func partitionPauseCommand(a *cli.App) *cobra.Command {
 	f := operatorFlags{sets: true, until: "no member owns them", doing: "pausing", request: "pause"}
-	command := a.pauseOrResumeCommand(&f, &cobra.Command{
+	command := pauseOrResumeCommand(a, &f, &cobra.Command{
 		Use: "pause", SuggestFor: []string{"stop"},
 		Short: "Stop the handlers of partitions", Long: pauseHelp,
 		Example: `  tenure partition pause orders/billing 7 --reason "poisoned event at 812"` + "\n" +
 			"  tenure partition pause orders/billing --all",
 	}, (*operation).pause)
 
-	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated().Optional())
 }
 
 // pauseOrResumeCommand returns a command that takes either partitions or --all.
-func (a *app) pauseOrResumeCommand(
-	f *operatorFlags, command *cobra.Command, work func(s *operation, before *groups.Snapshot, named []string) error,
+func pauseOrResumeCommand(
+	a *cli.App, f *operatorFlags, command *cobra.Command,
+	work func(s *operation, before *groups.Snapshot, named []string) error,
 ) *cobra.Command {
 	command.Flags().BoolVar(&f.all, "all", false, "all partitions of the group")
 
-	return a.operatorCommand(f, command, func(s *operation, named []string) error {
+	return operatorCommand(a, f, command, func(s *operation, named []string) error {
 		if f.all == (len(named) > 0) {
 			return problem.MisuseWith("specify either partitions or --all", inspect.ListPartitions(s.group.String()))
 		}
@@ -240,14 +242,14 @@ const resumeHelp = `Resume paused partitions. The command does not wait until me
 because the stream was truncated, that pause stays and the exit status is 1. Do what its reason says,
 and resume the partition by its name.`
 
-func (a *app) partitionResumeCommand() *cobra.Command {
-	command := a.pauseOrResumeCommand(&operatorFlags{}, &cobra.Command{
+func partitionResumeCommand(a *cli.App) *cobra.Command {
+	command := pauseOrResumeCommand(a, &operatorFlags{}, &cobra.Command{
 		Use: "resume", SuggestFor: []string{"unpause", "start"},
 		Short: "Resume paused partitions", Long: resumeHelp,
 		Example: "  tenure partition resume orders/billing 7\n  tenure partition resume orders/billing --all",
 	}, (*operation).resume)
 
-	return a.takes(command, groupArgument(), partitionArgument().repeated().optional())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated().Optional())
 }
 
 func (s *operation) resume(before *groups.Snapshot, partitions []string) error {
@@ -295,9 +297,9 @@ With --force, it deletes the ownership immediately. Use --force if the handler i
 is an SDK client. etcd then rejects the former owner's checkpoints, and the next owner repeats the
 events after the last stored checkpoint.`
 
-func (a *app) partitionReleaseCommand() *cobra.Command {
+func partitionReleaseCommand(a *cli.App) *cobra.Command {
 	f := operatorFlags{until: "other members own them", doing: "releasing", request: "release"}
-	command := a.operatorCommand(&f, &cobra.Command{
+	command := operatorCommand(a, &f, &cobra.Command{
 		Use: "release", SuggestFor: []string{"move", "restart", "evict"},
 		Short: "Move partitions away from their owners", Long: releaseHelp,
 		Example: "  tenure partition release orders/billing 7\n  tenure partition release orders/billing 7 --force",
@@ -306,7 +308,7 @@ func (a *app) partitionReleaseCommand() *cobra.Command {
 	command.Flags().StringVar(&f.reason, "reason", "", "reason to record; other commands display it")
 	command.Flags().BoolVar(&f.force, "force", false,
 		"delete the ownership immediately; the old and new handlers may overlap briefly")
-	return a.takes(command, groupArgument(), partitionArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated())
 }
 
 func (s *operation) release(partitions []string) error {
@@ -350,7 +352,7 @@ func (s *operation) release(partitions []string) error {
 
 	after := partitionsByID(inspect.New(s.mirror.Snapshot()))
 	for _, id := range partitions {
-		if err := s.sayf("partition %s: %s", id, s.released(before.Ownerships[id].OwnerID, after[id])); err != nil {
+		if err := s.Sayf("partition %s: %s", id, s.released(before.Ownerships[id].OwnerID, after[id])); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -28,16 +29,16 @@ gets a fresh set. Parts continue from their checkpoints as soon as a member has 
 job's next run.
 ` + undoHelp
 
-func (a *app) partitionRetryCommand() *cobra.Command {
+func partitionRetryCommand(a *cli.App) *cobra.Command {
 	f := operatorFlags{until: "their handlers have restarted", doing: "retrying", request: "retry"}
-	command := a.operatorCommand(&f, &cobra.Command{
+	command := operatorCommand(a, &f, &cobra.Command{
 		Use:     "retry",
 		Short:   "Retry failing or delayed partitions, or failed parts of a job",
 		Long:    retryHelp,
 		Example: "  tenure partition retry orders/billing 7\n  tenure partition retry invoices/2026-05 eu us",
 	}, (*operation).retry)
 
-	return a.takes(command, groupArgument(), partitionArgument().repeated())
+	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated())
 }
 
 func (s *operation) retry(names []string) error {
@@ -86,7 +87,7 @@ func (s *operation) retry(names []string) error {
 	}
 
 	for _, id := range retried {
-		s.notef("partition %s %s", id, result(id))
+		s.Notef("partition %s %s", id, result(id))
 	}
 
 	// That these are healthy is no success: their owners may not have reported a failure or a delay yet.

@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -49,14 +50,14 @@ func (s *groupScope) openStream( //nolint:ireturn // --source selects the type.
 	}
 
 	stream, err := f.Open(consume.Request{
-		Group: s.group, TrustedNamespace: s.trustedNamespace, Owners: owners, Lookup: s.lookup.get, Log: s.log,
+		Group: s.group, TrustedNamespace: s.trustedNamespace, Owners: owners, Lookup: s.Lookup.Get, Log: s.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
 
 	if err := stream.Check(s.ctx); err != nil {
-		closeStream(stream)
+		cli.CloseStream(stream)
 		return nil, err
 	}
 
@@ -106,14 +107,6 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 	return lags, failure
 }
 
-func closeStream(stream consume.Stream) {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveLimit)
-	defer cancel()
-
-	// The stream was only read, so an error does not matter.
-	_ = stream.Close(ctx)
-}
-
 // noteOmitted names the group's partitions that --all does not select, because the stream no longer lists them.
 func (s *groupScope) noteOmitted(snapshot *groups.Snapshot, selected []string) {
 	omitted := lists.Filter(inspect.PartitionNames(snapshot), func(id string) bool {
@@ -121,7 +114,14 @@ func (s *groupScope) noteOmitted(snapshot *groups.Snapshot, selected []string) {
 	})
 
 	if len(omitted) > 0 {
-		s.notef("--all omits the partitions that the stream no longer lists: %s. To change them, name them.",
+		s.Notef("--all omits the partitions that the stream no longer lists: %s. To change them, name them.",
 			strings.Join(omitted, ", "))
 	}
+}
+
+// streamPartitions returns the group's partitions, except those that were removed from the stream.
+func streamPartitions(s *groups.Snapshot) []string {
+	return lists.Map(lists.Filter(inspect.Partitions(s), func(p inspect.Partition) bool {
+		return p.Condition.State != inspect.Removed
+	}), func(p inspect.Partition) string { return p.ID })
 }

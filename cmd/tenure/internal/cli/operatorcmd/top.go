@@ -1,4 +1,4 @@
-package main
+package operatorcmd
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -41,43 +42,44 @@ Rates are computed from the sequence numbers checkpointed in the last ten second
 consumer has rates only if its stream's numbers are dense. Owners measure the lag every 30 s if their
 stream reports one. With --source, the command asks the stream itself, every ten seconds.`
 
-func (a *app) topCommand() *cobra.Command {
+// Top returns the command "tenure top".
+func Top(a *cli.App) *cobra.Command {
 	var source consume.Flags
 	command := &cobra.Command{
 		Use: "top", Short: "Watch a group live: owners, rates, shares and changes", Long: topHelp,
 		Example: "  tenure top --endpoints localhost:2379\n  tenure top orders/billing",
 		RunE: func(command *cobra.Command, args []string) error {
-			return a.top(command.Context(), &source, args)
+			return runTop(command.Context(), a, &source, args)
 		},
 	}
 
 	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
-	return a.takes(command, groupArgument().optional())
+	return a.Takes(command, cli.GroupArgument().Optional())
 }
 
-func (a *app) top(ctx context.Context, source *consume.Flags, args []string) error {
-	terminal, ok := a.stdout.(screen.Terminal)
-	if !ok || !isTerminal(a.stdout) {
+func runTop(ctx context.Context, a *cli.App, source *consume.Flags, args []string) error {
+	terminal, ok := a.Stdout.(screen.Terminal)
+	if !ok || !cli.IsTerminal(a.Stdout) {
 		group := cmp.Or(strings.Join(args, ""), "GROUP")
 		return problem.MisuseWith("tenure top needs a terminal, and standard output is not one",
 			advice.Run("For scripts, with --watch for changes:", "tenure partition list", group).With("-o", "json"))
 	}
 
-	kind, _ := a.lookup("TERM")
-	noColor, _ := a.lookup("NO_COLOR")
+	kind, _ := a.Lookup("TERM")
+	noColor, _ := a.Lookup("NO_COLOR")
 
-	logged := zap.NewAtomicLevelAt(a.log.Level())
-	a.log = a.log.WithOptions(zap.IncreaseLevel(logged))
+	logged := zap.NewAtomicLevelAt(a.Log.Level())
+	a.Log = a.Log.WithOptions(zap.IncreaseLevel(logged))
 
 	show := func(s *groupScope) error {
-		if isTerminal(a.stderr) {
+		if cli.IsTerminal(a.Stderr) {
 			// Logs would garble the view, which shows errors itself.
 			logged.SetLevel(zap.FatalLevel)
 		}
 
 		config := top.Config{
 			Terminal: terminal, Colors: kind != "dumb" && noColor == "", Title: func() string { return "tenure top" },
-			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State, Connection: a.connection(),
+			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State, Connection: a.ConnectionArgs(),
 		}
 
 		stream, err := s.openStream(source, nil)
@@ -86,7 +88,7 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 		}
 
 		if stream != nil {
-			defer closeStream(stream)
+			defer cli.CloseStream(stream)
 
 			config.Retention = stream.Retention
 			config.Lags = func(ctx context.Context, s *groups.Snapshot) (map[string]*int64, error) {
@@ -100,19 +102,19 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 			}
 		}
 
-		return unlessEnded(ctx, top.Run(ctx, config))
+		return cli.UnlessEnded(ctx, top.Run(ctx, config))
 	}
 
 	if len(args) > 0 {
-		return a.withGroup(ctx, args[0], show)
+		return withGroup(ctx, a, args[0], show)
 	}
 
-	group, err := a.onlyGroup(ctx)
+	group, err := onlyGroup(ctx, a)
 	if group == "" || err != nil {
 		return err
 	}
 
-	return a.withGroup(ctx, group, func(s *groupScope) error {
+	return withGroup(ctx, a, group, func(s *groupScope) error {
 		// The whole name is from etcd.
 		s.trustedNamespace = ""
 		return show(s)
@@ -120,25 +122,25 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 }
 
 // onlyGroup returns the only group. If there are several, it lists them, and returns "".
-func (a *app) onlyGroup(ctx context.Context) (group string, err error) {
-	err = a.withReader(ctx, func(store *groups.Store) error {
+func onlyGroup(ctx context.Context, a *cli.App) (group string, err error) {
+	err = a.WithReader(ctx, func(store *groups.Store) error {
 		all, err := listGroups(ctx, store)
 		switch {
 		case err != nil:
 			return err
 		case len(all) == 0:
-			return problem.MisuseWith("there are no groups under "+a.etcd.Prefix,
+			return problem.MisuseWith("there are no groups under "+a.Etcd.Prefix,
 				advice.Help("Check --prefix, or start a member first. See:", "tenure run"))
 		case len(all) == 1:
 			group = all[0].Group.String()
 			return nil
 		}
 
-		if err := a.showGroups(ctx, store, &outputFlags{}, all); err != nil {
+		if err := showGroups(ctx, a, store, &outputFlags{}, all); err != nil {
 			return err
 		}
 
-		a.advise(advice.Run("To watch one of them:", "tenure top", "GROUP"))
+		a.Advise(advice.Run("To watch one of them:", "tenure top", "GROUP"))
 		return nil
 	})
 
