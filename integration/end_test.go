@@ -25,7 +25,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
@@ -262,7 +262,7 @@ func (n *nightly) start(flags ...string) *nightlyRun {
 		"--ttl", "5s", "--checkpoint-interval", "200ms",
 	}
 
-	p := &nightlyRun{Cmd: testkit.Command(tenuretest.Command(n.t), slices.Concat(args, flags)...), group: n}
+	p := &nightlyRun{Cmd: testkit.Command(tenurebin.Path(n.t), slices.Concat(args, flags)...), group: n}
 	p.Env = []string{"EVENTHUB_CONNECTION_STRING=" + n.hub.ConnectionString()}
 	p.Stderr = &p.log
 

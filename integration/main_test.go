@@ -11,7 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
@@ -43,7 +43,7 @@ func skipIfShort(t *testing.T) {
 // tenureBinary returns the path of the tenure command, built from this tree.
 func tenureBinary(t *testing.T) string {
 	t.Helper()
-	return tenuretest.Command(t)
+	return tenurebin.Path(t)
 }
 
 // memberBinary returns the path of a program that runs members of a group and etcd nodes. By default that is the test

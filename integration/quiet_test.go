@@ -21,7 +21,7 @@ import (
 	"github.com/tenure-go/tenure/consumer/exactlyonce"
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -98,7 +98,7 @@ func TestWorkers_LogNoWarnings(t *testing.T) {
 				require.NoError(t, os.WriteFile(filepath.Join(p.dir, id), []byte("one\ntwo\n"), 0o600))
 			}
 
-			run := []string{tenuretest.Command(t), "run", "--group", "orders/billing", "--partition-ids", "a,b"}
+			run := []string{tenurebin.Path(t), "run", "--group", "orders/billing", "--partition-ids", "a,b"}
 			script := filepath.Join(folder, worker.Name())
 
 			switch worker.Name() {

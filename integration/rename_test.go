@@ -23,7 +23,7 @@ import (
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/exactlyonce"
 	"github.com/tenure-go/tenure/consumer/job"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
@@ -198,7 +198,7 @@ func (r *renaming) shell(script string) {
 	r.t.Helper()
 	shell := testkit.Command("sh", "-c", script)
 	shell.Env = []string{
-		"PATH=" + filepath.Dir(tenuretest.Command(r.t)) + ":" + r.postgres.Programs() + ":" + os.Getenv("PATH"),
+		"PATH=" + filepath.Dir(tenurebin.Path(r.t)) + ":" + r.postgres.Programs() + ":" + os.Getenv("PATH"),
 		"TENURE_ENDPOINTS=" + r.etcd.Endpoints()[0], "DATABASE_URL=" + r.postgres.URL(renamingDatabase),
 		"OLD=" + r.from, "NEW=" + r.to,
 	}

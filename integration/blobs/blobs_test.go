@@ -22,12 +22,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/azurite"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-func TestMain(m *testing.M) { tenuretest.Main(m) }
+func TestMain(m *testing.M) { tenurebin.Main(m) }
 
 // The names as programs use them, and in the lower case that most clients write.
 const (
@@ -122,7 +122,7 @@ type result struct {
 // run runs a tenure command, with or without the key of the storage account.
 func (s *blobContainer) run(withKey bool, args ...string) result {
 	s.test.t.Helper()
-	command := testkit.Command(tenuretest.Command(s.test.t), append(args, "--endpoints", s.test.etcd)...)
+	command := testkit.Command(tenurebin.Path(s.test.t), append(args, "--endpoints", s.test.etcd)...)
 	command.Env = append(os.Environ(), "AZURE_STORAGE_CONNECTION_STRING=")
 	if withKey {
 		command.Env = append(command.Env, "AZURE_STORAGE_CONNECTION_STRING="+s.test.ConnectionString())

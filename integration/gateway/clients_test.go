@@ -17,11 +17,11 @@ import (
 	"github.com/tenure-go/tenure/integration/gateway/internal/venv"
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/node"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
-func TestMain(m *testing.M) { tenuretest.Main(m) }
+func TestMain(m *testing.M) { tenurebin.Main(m) }
 
 // client is a consumer program in testdata.
 type client struct {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -58,7 +58,7 @@ func (f *fleet) serve(name string, of client, env ...string) *consumer {
 	if f.store == onAzurite {
 		return f.launch(name, of.command(f.t), env...)
 	}
-	return f.launch(name, append([]string{tenuretest.Command(f.t), "serve", "--"}, of.command(f.t)...), env...)
+	return f.launch(name, append([]string{tenurebin.Path(f.t), "serve", "--"}, of.command(f.t)...), env...)
 }
 
 // sidecarCommand returns the command of a new sidecar, and its connection string.
@@ -68,7 +68,7 @@ func sidecarCommand(t *testing.T) (command []string, account string) {
 	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
 	require.NoError(t, os.WriteFile(keyFile, []byte(key), 0o600))
 
-	command = []string{tenuretest.Command(t), "serve", "--blob-listen", address, "--account-key-file", keyFile}
+	command = []string{tenurebin.Path(t), "serve", "--blob-listen", address, "--account-key-file", keyFile}
 	account = "DefaultEndpointsProtocol=http;AccountName=tenure;AccountKey=" + key +
 		";BlobEndpoint=http://" + address + "/tenure"
 
@@ -80,7 +80,7 @@ func (f *fleet) member() *consumer {
 	f.t.Helper()
 	const name = "member"
 	return f.launch(name, []string{
-		tenuretest.Command(f.t), "consume", "--owner-id", name, "--from", "earliest",
+		tenurebin.Path(f.t), "consume", "--owner-id", name, "--from", "earliest",
 		"--group", f.hub.Hub() + "/$Default", "--share-group",
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 )
@@ -112,7 +112,7 @@ func (p tutorial) runUntil(hub *hubsim.Server, heading string, wanted ...string)
 	// This activates the virtual environment.
 	path := filepath.Dir(python.command(p.t)[0]) + string(os.PathListSeparator) + os.Getenv("PATH")
 
-	cmd := testkit.Command(tenuretest.Command(p.t), strings.Fields(p.find(heading, `(?m)^tenure (serve .*)$`))...)
+	cmd := testkit.Command(tenurebin.Path(p.t), strings.Fields(p.find(heading, `(?m)^tenure (serve .*)$`))...)
 	cmd.Dir = p.folder
 	cmd.Stderr = p.t.Output()
 	cmd.Env = append(os.Environ(), "PATH="+path, "EVENTHUB_CONNECTION_STRING="+hub.HubConnectionString(),

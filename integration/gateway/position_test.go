@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
 )
@@ -62,7 +62,7 @@ func TestCheckpoint_ClientStartsAtResetOrImportedPosition(t *testing.T) {
 // runCheckpoint runs "tenure checkpoint", and returns its output.
 func (f *fleet) runCheckpoint(input string, args ...string) (string, error) {
 	f.t.Helper()
-	command := testkit.CommandContext(f.t.Context(), tenuretest.Command(f.t), append([]string{"checkpoint"}, args...)...)
+	command := testkit.CommandContext(f.t.Context(), tenurebin.Path(f.t), append([]string{"checkpoint"}, args...)...)
 	command.Env = slices.Concat(os.Environ(), f.storeEnv,
 		[]string{"EVENTHUB_CONNECTION_STRING=" + f.hub.HubConnectionString()})
 	command.Stdin = strings.NewReader(input)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -76,7 +76,7 @@ func springCommand(t *testing.T, page string) []string {
 	program, err := installSpring()
 	require.NoError(t, err, "install the Spring application")
 
-	return slices.Concat([]string{tenuretest.Command(t), "serve"}, flags, []string{"--"}, program)
+	return slices.Concat([]string{tenurebin.Path(t), "serve"}, flags, []string{"--"}, program)
 }
 
 var installSpring = sync.OnceValues(func() ([]string, error) {

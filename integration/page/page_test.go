@@ -19,12 +19,12 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-func TestMain(m *testing.M) { tenuretest.Main(m) }
+func TestMain(m *testing.M) { tenurebin.Main(m) }
 
 // fakeGroup writes the records of a group to etcd, without members.
 type fakeGroup struct {
@@ -98,7 +98,7 @@ func owner(i int) string { return fmt.Sprintf("billing-%d", i) }
 // monitor runs "tenure monitor" and returns the page's address.
 func monitor(t *testing.T, endpoints []string, args ...string) (url string, process *os.Process) {
 	t.Helper()
-	command := testkit.Command(tenuretest.Command(t), append([]string{
+	command := testkit.Command(tenurebin.Path(t), append([]string{
 		"monitor", "--endpoints", strings.Join(endpoints, ","),
 		"--metrics-addr", "127.0.0.1:0", "--log-format", "json"}, args...)...)
 	log, err := command.StderrPipe()

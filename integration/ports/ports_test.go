@@ -21,12 +21,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-func TestMain(m *testing.M) { tenuretest.Main(m) }
+func TestMain(m *testing.M) { tenurebin.Main(m) }
 
 // program is a process that serves probes and metrics.
 type program struct {
@@ -142,7 +142,7 @@ func fields(size int) string {
 }
 
 func TestPorts_AreProtectedInEveryProgram(t *testing.T) {
-	tenure := tenuretest.Command(t)
+	tenure := tenurebin.Path(t)
 	service, err := build.Program("service", ".", "./examples/service")
 	require.NoError(t, err)
 
@@ -188,7 +188,7 @@ func TestPorts_AreClosedByDefault(t *testing.T) {
 		"consume --group a/c --source files:.":                                      0,
 		"serve -- sh work":                                                          1,
 	} {
-		command := newCommand(t, tenuretest.Command(t), arguments)
+		command := newCommand(t, tenurebin.Path(t), arguments)
 		require.NoError(t, os.WriteFile(filepath.Join(command.Dir, "work"), []byte("echo started; exec sleep 600"), 0o600))
 
 		// The first output shows that the process is at work.

@@ -1,5 +1,5 @@
-// Package tenuretest builds the tenure command for tests.
-package tenuretest
+// Package tenurebin builds the tenure command for tests.
+package tenurebin
 
 import (
 	"flag"
@@ -14,8 +14,8 @@ import (
 
 var command = sync.OnceValues(func() (string, error) { return build.Program("tenure", ".", "./cmd/tenure") })
 
-// Main is the TestMain of packages whose tests all run [Command] or other programs. It is [etcdtest.Main], but runs no
-// tests with -short.
+// Main is the TestMain of packages whose tests all run the command or other programs. It is [etcdtest.Main], but runs
+// no tests with -short.
 func Main(m *testing.M) {
 	if flag.Parse(); testing.Short() {
 		return
@@ -23,8 +23,8 @@ func Main(m *testing.M) {
 	etcdtest.Main(m)
 }
 
-// Command returns the path of the tenure command, built from this tree. The first call builds it.
-func Command(tb testing.TB) string {
+// Path returns the path of the tenure command, built from this tree. The first call builds it.
+func Path(tb testing.TB) string {
 	tb.Helper()
 	path, err := command()
 	require.NoError(tb, err)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 )
@@ -40,7 +39,7 @@ func checkpointDeleteCommand(a *cli.App) *cobra.Command {
 
 func (s *groupScope) deleteCheckpoints(f rewriteFlags, all bool, ids []string) error {
 	since := s.mirror.Snapshot()
-	if err := control.Check(since, "partition", ids...); err != nil {
+	if err := checkKnown(since, "partition", ids...); err != nil {
 		return err
 	}
 

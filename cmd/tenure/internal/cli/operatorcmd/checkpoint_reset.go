@@ -15,7 +15,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -120,7 +119,7 @@ func checkSelection(all bool, args []string) error {
 // reset sets the checkpoints of partitions, or with --all of the stream's, to one position.
 func (s *groupScope) reset(f resetFlags, ids []string, to consume.Target) error {
 	snapshot := s.mirror.Snapshot()
-	if err := control.Check(snapshot, "partition", ids...); err != nil {
+	if err := checkKnown(snapshot, "partition", ids...); err != nil {
 		return err
 	}
 

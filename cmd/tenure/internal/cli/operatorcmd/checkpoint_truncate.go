@@ -9,7 +9,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin/edit"
@@ -59,7 +58,7 @@ func checkpointTruncateCommand(a *cli.App) *cobra.Command {
 
 func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) error {
 	since := s.mirror.Snapshot()
-	if err := control.Check(since, "partition", partition); err != nil {
+	if err := checkKnown(since, "partition", partition); err != nil {
 		return err
 	}
 

@@ -14,7 +14,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -98,7 +97,7 @@ func showBlocker(group, partition string) advice.Advice {
 // skipEvent updates the partition's checkpoint as if the event had been handled.
 func (s *groupScope) skipEvent(f skipFlags, partition string, event int64) error {
 	since := s.mirror.Snapshot()
-	if err := control.Check(since, "partition", partition); err != nil {
+	if err := checkKnown(since, "partition", partition); err != nil {
 		return err
 	}
 

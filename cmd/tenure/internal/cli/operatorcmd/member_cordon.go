@@ -8,7 +8,6 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
@@ -32,7 +31,7 @@ func memberCordonCommand(a *cli.App) *cobra.Command {
 }
 
 func (s *operation) cordon(members []string) error {
-	if err := control.Check(s.mirror.Snapshot(), "member", members...); err != nil && !s.flags.force {
+	if err := checkKnown(s.mirror.Snapshot(), "member", members...); err != nil && !s.flags.force {
 		s.Notef("to cordon a member before it joins, add --force")
 		return err
 	}
@@ -55,7 +54,7 @@ func memberUncordonCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) uncordon(members []string) error {
 	before := s.mirror.Snapshot()
-	if err := control.Check(before, "member", members...); err != nil {
+	if err := checkKnown(before, "member", members...); err != nil {
 		return err
 	}
 
@@ -91,7 +90,7 @@ func memberDrainCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) drain(members []string) error {
 	before := s.mirror.Snapshot()
-	if err := control.Check(before, "member", members...); err != nil {
+	if err := checkKnown(before, "member", members...); err != nil {
 		return err
 	}
 

@@ -1,5 +1,4 @@
-// Package control checks the names of the members and partitions that an operator wants to change.
-package control
+package operatorcmd
 
 import (
 	"slices"
@@ -9,9 +8,9 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Check returns an error if one of the partitions or members is not in the group. It accepts names that only have a
-// control left, so that operators can remove that control.
-func Check(now *groups.Snapshot, what string, names ...string) error {
+// checkKnown returns an error if one of the partitions or members is not in the group. It accepts names that only
+// have a control left, so that operators can remove that control.
+func checkKnown(now *groups.Snapshot, what string, names ...string) error {
 	known := inspect.PartitionNames(now)
 	kinds := []groups.ControlKind{groups.Pause, groups.Pin}
 	list := inspect.ListPartitions

@@ -12,7 +12,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -187,7 +186,7 @@ func (s *operation) removePartitions(partitions []string) error {
 
 // checkRemovable returns an error if a removal of partitions would not last, or would lift an owner's pause.
 func checkRemovable(now *groups.Snapshot, partitions []string) error {
-	if err := control.Check(now, "partition", partitions...); err != nil {
+	if err := checkKnown(now, "partition", partitions...); err != nil {
 		return err
 	}
 

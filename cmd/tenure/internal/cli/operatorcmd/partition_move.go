@@ -12,7 +12,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -44,7 +43,7 @@ func (s *operation) pin(partitions []string) error {
 	}
 
 	before := s.mirror.Snapshot()
-	err := errors.Join(control.Check(before, "member", s.flags.to), control.Check(before, "partition", partitions...))
+	err := errors.Join(checkKnown(before, "member", s.flags.to), checkKnown(before, "partition", partitions...))
 	if err != nil {
 		return err
 	}
@@ -135,7 +134,7 @@ func partitionUnpinCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) unpin(partitions []string) error {
 	before := s.mirror.Snapshot()
-	if err := control.Check(before, "partition", partitions...); err != nil {
+	if err := checkKnown(before, "partition", partitions...); err != nil {
 		return err
 	}
 
@@ -177,7 +176,7 @@ func pauseOrResumeCommand(
 		}
 
 		before := s.mirror.Snapshot()
-		if err := control.Check(before, "partition", named...); err != nil {
+		if err := checkKnown(before, "partition", named...); err != nil {
 			return err
 		}
 
@@ -313,7 +312,7 @@ func partitionReleaseCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) release(partitions []string) error {
 	before := s.mirror.Snapshot()
-	if err := control.Check(before, "partition", partitions...); err != nil {
+	if err := checkKnown(before, "partition", partitions...); err != nil {
 		return err
 	}
 

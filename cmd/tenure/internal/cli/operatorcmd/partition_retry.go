@@ -9,7 +9,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -43,7 +42,7 @@ func partitionRetryCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) retry(names []string) error {
 	snapshot := s.mirror.Snapshot()
-	if err := control.Check(snapshot, "partition", names...); err != nil {
+	if err := checkKnown(snapshot, "partition", names...); err != nil {
 		return err
 	}
 
