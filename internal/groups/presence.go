@@ -52,8 +52,8 @@ type Presence struct {
 	refusal atomic.Pointer[KindError] // see Refusal
 
 	// These do not change after Join, so reading them needs no lock.
-	ownerID, process string // as in member
-	joined           int64  // the revision at which the record was first put
+	process string // as in member
+	joined  int64  // the revision at which the record was first put
 
 	// changing is held during a change and guards the following fields. It is a semaphore rather than a mutex, because
 	// a change can block for as long as etcd is unreachable, and waiters must be able to give up.
@@ -93,7 +93,6 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, kind Kind, member 
 		group:    group,
 		kind:     kind,
 		key:      s.Session.Keys.Key(group, record.KindMember, member.OwnerID),
-		ownerID:  member.OwnerID,
 		process:  member.Process,
 		changing: semaphore.NewWeighted(1),
 		member:   member,

@@ -1,5 +1,5 @@
-// Package processtest simulates processes that use a store. Each has its own client and lease, so tests can kill one,
-// or revoke its lease, without affecting the others.
+// Package processtest simulates processes that use a store. Each has its own client and lease, so tests can revoke
+// one's lease without affecting the others.
 //
 // It is for Tenure's own tests, and is not a supported API.
 package processtest
@@ -21,11 +21,8 @@ import (
 // CPU time. ReplaceLease takes up to a third of ttl.
 const ttl = 20 * time.Second
 
-// Timeouts for closing the keeper. A killed process cannot revoke its lease, so waiting longer is useless.
-const (
-	closeTimeout       = 10 * time.Second
-	killedCloseTimeout = 100 * time.Millisecond
-)
+// closeTimeout limits closing the keeper.
+const closeTimeout = 10 * time.Second
 
 // Process is a simulated process with a store.
 type Process struct {
@@ -33,8 +30,7 @@ type Process struct {
 	Keeper *lease.Keeper
 	Store  *etcdstore.Store
 
-	admin  *clientv3.Client
-	killed bool
+	admin *clientv3.Client
 }
 
 // Start starts a process that runs until the test ends.
@@ -58,27 +54,9 @@ func StartWith(t *testing.T, newClient func() *clientv3.Client, options *etcdsto
 
 func (p *Process) end(t *testing.T) {
 	t.Helper()
-	timeout := closeTimeout
-	if p.killed {
-		timeout = killedCloseTimeout
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	if err := p.Keeper.Close(ctx); !p.killed {
-		require.NoError(t, err)
-	}
-}
-
-// Kill closes the process's client, as a crash would, and revokes its lease so that tests need not wait until it
-// expires.
-func (p *Process) Kill(t *testing.T) {
-	t.Helper()
-	p.killed = true
-	term, err := p.Keeper.Term(t.Context())
-	require.NoError(t, err)
-	require.NoError(t, p.Client.Close())
-	_, err = p.admin.Revoke(t.Context(), term.ID())
-	require.NoError(t, err)
+	require.NoError(t, p.Keeper.Close(ctx))
 }
 
 // ReplaceLease revokes the lease and waits until the process has a new one.

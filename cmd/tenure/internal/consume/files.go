@@ -179,9 +179,6 @@ func (f *Files) Complete(ctx context.Context, c tenure.Checkpoint) (tenure.Check
 	return c, nil
 }
 
-// Generation returns "", because files have none.
-func (*Files) Generation() string { return "" }
-
 // Close does nothing.
 func (*Files) Close(context.Context) error { return nil }
 

@@ -66,9 +66,6 @@ type Stream interface {
 	// Complete fills in the parts of a checkpoint's position that the stream can look up.
 	Complete(ctx context.Context, checkpoint tenure.Checkpoint) (tenure.Checkpoint, error)
 
-	// Generation returns the generation of new positions.
-	Generation() string
-
 	Close(ctx context.Context) error
 }
 
