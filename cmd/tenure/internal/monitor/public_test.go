@@ -7,10 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/record/ledger"
 )
 
 // Each field of each record is either on the allowlist of public.go or in this test's list. A new field is in neither.
@@ -22,9 +26,11 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"RecordError.Field", "RecordError.Value", "RecordError.Err",
 		// It would let clients bypass the load balancer.
 		"Ownership.Address",
+		// Only its times are public.
+		"CheckpointState.Ledger",
 		// No page needs these.
 		"Failure.Replaces", "MemberRecord.Lock", "MemberRecord.Replaced", "MemberRecord.Process",
-		"PlannerRecord.Lock", "CheckpointState.Ledger", "CheckpointState.Forget", "CheckpointState.Skips",
+		"PlannerRecord.Lock", "CheckpointState.Forget", "CheckpointState.Skips",
 		"CheckpointState.Blocked",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
 		"Assignment.HasNonMembers", "Assignment.Finished", "Assignment.Drained",
@@ -96,5 +102,37 @@ func fill(t *testing.T, v reflect.Value) {
 		}
 	default:
 		t.Fatalf("fill does not support %v yet", v.Type())
+	}
+}
+
+func TestPublic_KeepsFindingsAboutDatabase(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+
+	for words, summary := range map[string]ledger.Summary{
+		"the database had no record of earlier events": {Record: "private-id", Missing: now},
+		"the database has lost events":                 {Record: "private-id", Rewound: now},
+	} {
+		snapshot := &groups.Snapshot{
+			Group:    tenure.NewGroup("orders", "billing"),
+			Controls: groups.Controls{Partitions: []string{"0"}},
+			Checkpoints: map[string]tenure.Checkpoint{
+				"0": {PartitionID: "0", Position: tenure.At(9), State: tenure.CheckpointState{Ledger: summary.Encode()}},
+			},
+		}
+
+		shown := func(publicErrors bool) []inspect.Finding {
+			g := NewGroups()
+			g.PublicErrors = publicErrors
+			g.Update(snapshot, now)
+			return g.live(snapshot.Group, nil, now).Found
+		}
+
+		// With --public-errors, the page has the finding.
+		require.Regexp(t, words, shown(true))
+
+		// It quotes no error, so the page has it without that flag too.
+		assert.Regexp(t, words, shown(false))
+		assert.NotContains(t, publicSnapshot(snapshot).Checkpoints["0"].State.Ledger, summary.Record)
 	}
 }
