@@ -34,7 +34,8 @@
 //
 // Clients always have unlimited CPU time.
 //
-// The store conformance tests run against both etcdsim and an embedded etcd, to show that the two behave alike.
+// The rules of package etcdstore (TestRules) and the tests of package balancer run against both etcdsim and an embedded
+// etcd, to show that the two behave alike. Package storetest runs only against real ones.
 //
 // It is for Tenure's own tests, and is not a supported API. Programs are tested with package
 // [github.com/tenure-go/tenure/consumer/tenuretest].
