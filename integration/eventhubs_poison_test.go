@@ -96,6 +96,27 @@ func TestEventHubs_SkipsUndecodableEvents(t *testing.T) {
 	require.Contains(t, all[0].Error, "cannot be decoded")
 }
 
+func TestConsume_SkipsUndecodableEvents(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	s := newHubTest(t, hubsim.Options{Partitions: 1})
+	group := record.FoldGroup(s.group()).String()
+	s.sendRaw(jsonEvent, namelessEvent, jsonEvent)
+
+	// The command prints the events around the one that it cannot decode.
+	printed, err := s.command("consume", "--group", group, "--skip-undecodable", "--exit-at-end")
+	require.NoError(t, err)
+	require.Contains(t, printed, `"sequence_number":0,`)
+	require.NotContains(t, printed, `"sequence_number":1,`)
+	require.Contains(t, printed, `"sequence_number":2,`)
+
+	// An operator can find that one.
+	skipped, err := s.command("event", "list", group, "-o", "json")
+	require.NoError(t, err)
+	require.Contains(t, skipped, `"sequence_number": 1,`)
+	require.Contains(t, skipped, "cannot be decoded")
+}
+
 // failAtFour is a handler that always fails at event 4.
 func failAtFour(_ context.Context, event hubEvent) error {
 	if event.SequenceNumber == 4 {

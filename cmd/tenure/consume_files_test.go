@@ -152,3 +152,28 @@ func TestConsume_SaysThatFromHasNoEffect(t *testing.T) {
 	second.logged("--from has no effect", 1)
 	second.logged("tenure checkpoint reset", 1)
 }
+
+func TestConsume_BufferLimitsReadingAhead(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+
+	// The file has 16 MiB, which the default buffer would hold.
+	const lines, lineSize = 256, 64 << 10
+	before := strings.Repeat("a", lineSize-1)
+	after := strings.Repeat("b", lineSize-1)
+	dir := folderWith(t, map[string]string{"a": strings.Repeat(before+"\n", lines)})
+
+	// We take a quarter of it from the command's output.
+	r := f.consumeFiles(dir, "--buffer", "1")
+	r.printsNext(slices.Repeat([]string{before}, lines/4)...)
+
+	// The second half is overwritten. The command cannot have read that yet, so it prints the new lines.
+	file, err := os.OpenFile(filepath.Join(dir, "a"), os.O_WRONLY, 0)
+	require.NoError(t, err)
+
+	_, err = file.WriteAt([]byte(strings.Repeat(after+"\n", lines/2)), lines/2*lineSize)
+	require.NoError(t, errors.Join(err, file.Close()))
+
+	r.printsNext(slices.Repeat([]string{before}, lines/4)...)
+	r.printsNext(slices.Repeat([]string{after}, lines/2)...)
+}
