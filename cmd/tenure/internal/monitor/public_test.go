@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record/ledger"
@@ -26,7 +27,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"RecordError.Field", "RecordError.Value", "RecordError.Err",
 		// It would let clients bypass the load balancer.
 		"Ownership.Address",
-		// Only its times are public.
+		// Only one of its times is public.
 		"CheckpointState.Ledger",
 		// No page needs these.
 		"Failure.Replaces", "MemberRecord.Lock", "MemberRecord.Replaced", "MemberRecord.Process",
@@ -105,34 +106,25 @@ func fill(t *testing.T, v reflect.Value) {
 	}
 }
 
-func TestPublic_KeepsFindingsAboutDatabase(t *testing.T) {
+func TestPublic_ShowsThatDatabaseLacksEvents(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 
-	for words, summary := range map[string]ledger.Summary{
-		"the database had no record of earlier events": {Record: "private-id", Missing: now},
-		"the database has lost events":                 {Record: "private-id", Rewound: now},
-	} {
-		snapshot := &groups.Snapshot{
-			Group:    tenure.NewGroup("orders", "billing"),
-			Controls: groups.Controls{Partitions: []string{"0"}},
-			Checkpoints: map[string]tenure.Checkpoint{
-				"0": {PartitionID: "0", Position: tenure.At(9), State: tenure.CheckpointState{Ledger: summary.Encode()}},
-			},
-		}
-
-		shown := func(publicErrors bool) []inspect.Finding {
-			g := NewGroups()
-			g.PublicErrors = publicErrors
-			g.Update(snapshot, now)
-			return g.live(snapshot.Group, nil, now).Found
-		}
-
-		// With --public-errors, the page has the finding.
-		require.Regexp(t, words, shown(true))
-
-		// It quotes no error, so the page has it without that flag too.
-		assert.Regexp(t, words, shown(false))
-		assert.NotContains(t, publicSnapshot(snapshot).Checkpoints["0"].State.Ledger, summary.Record)
+	// A consumer has found an empty database, and continued at its checkpoint.
+	summary := ledger.Summary{Record: "private-id", Missing: now}
+	snapshot := &groups.Snapshot{
+		Group:    tenure.NewGroup("orders", "billing"),
+		Controls: groups.Controls{Partitions: []string{"0"}},
+		Checkpoints: map[string]tenure.Checkpoint{
+			"0": {PartitionID: "0", Position: tenure.At(9), State: tenure.CheckpointState{Ledger: summary.Encode()}},
+		},
 	}
+
+	g := NewGroups()
+	g.Update(snapshot, now)
+
+	// The page lists the findings that need attention. This one quotes no error, so it needs no --public-errors.
+	shown := lists.Filter(g.live(snapshot.Group, nil, now).Found, inspect.Finding.NeedsAttention)
+	assert.Regexp(t, "the database had no record of earlier events", shown)
+	assert.NotContains(t, publicSnapshot(snapshot).Checkpoints["0"].State.Ledger, summary.Record)
 }
