@@ -193,7 +193,12 @@ func TestPartitionRetry_EndsDelayOfRunningConsumer(t *testing.T) {
 func (s *hubTest) command(arguments ...string) (string, error) {
 	s.t.Helper()
 	arguments = append(arguments, "--endpoints", strings.Join(s.etcd, ","))
-	command := testkit.CommandContext(s.t.Context(), tenureBinary(s.t), arguments...)
+	binary := tenureBinary(s.t)
+
+	ctx, cancel := context.WithTimeout(s.t.Context(), awaitTimeout)
+	defer cancel()
+
+	command := testkit.CommandContext(ctx, binary, arguments...)
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	out, err := command.Output()
 	return string(out), err

@@ -41,7 +41,7 @@ func TestCompletion(t *testing.T) {
 // on a busy machine says nothing, and is repeated.
 func completeInTime(t *testing.T, words []string) result {
 	t.Helper()
-	const givesUpAfter = 3 * time.Second
+	const givesUpAfter = 3 * time.Second // completeLimit in package cli
 
 	for ctx := harness.Context(t); ; {
 		began := time.Now()

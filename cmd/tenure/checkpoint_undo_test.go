@@ -310,7 +310,7 @@ func (s *seen) race(line string, checkpoints ...string) result {
 
 // busyOwner returns enough checkpoints to win every race.
 func busyOwner() (checkpoints []string) {
-	const races = 20 // after which a command gives up
+	const races = 20 // maxRaces in package operatorcmd
 
 	for n := range races {
 		checkpoints = append(checkpoints, fmt.Sprintf(`{"sequence_number":7,"ahead":"7,0,1,%d"}`, n+1))

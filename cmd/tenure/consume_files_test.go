@@ -167,13 +167,13 @@ func TestConsume_BufferLimitsReadingAhead(t *testing.T) {
 	r := f.consumeFiles(dir, "--buffer", "1")
 	r.printsNext(slices.Repeat([]string{before}, lines/4)...)
 
-	// The second half is overwritten. The command cannot have read that yet, so it prints the new lines.
+	// The third quarter is overwritten. The command cannot have read that yet, so it prints the new lines.
 	file, err := os.OpenFile(filepath.Join(dir, "a"), os.O_WRONLY, 0)
 	require.NoError(t, err)
 
-	_, err = file.WriteAt([]byte(strings.Repeat(after+"\n", lines/2)), lines/2*lineSize)
+	_, err = file.WriteAt([]byte(strings.Repeat(after+"\n", lines/4)), lines/2*lineSize)
 	require.NoError(t, errors.Join(err, file.Close()))
 
 	r.printsNext(slices.Repeat([]string{before}, lines/4)...)
-	r.printsNext(slices.Repeat([]string{after}, lines/2)...)
+	r.printsNext(slices.Repeat([]string{after}, lines/4)...)
 }

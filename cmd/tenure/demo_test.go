@@ -16,7 +16,8 @@ func TestDemo_PlainPrintsLinesOnTerminal(t *testing.T) {
 	x.shows("alice")
 	require.False(t, x.screen.IsAltScreen())
 
-	// The user presses Ctrl-C.
+	// The user presses Ctrl-C once the members run.
+	x.shows("moved within")
 	x.press("\x03")
 	require.EqualError(t, <-x.ended, "exit status 130")
 }

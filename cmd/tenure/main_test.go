@@ -13,6 +13,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,7 +47,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv("TENURE_TEST_AS_WAITER") != "" {
 		waitForSignals()
 	}
-	helper := len(os.Args) > 1 && (os.Args[1] == cli.DevEtcdName || os.Args[1] == cli.GuardName)
+
+	// The command starts these without our environment. The demo's members run "consume".
+	helper := len(os.Args) > 1 && slices.Contains([]string{cli.DevEtcdName, cli.GuardName, "consume"}, os.Args[1])
 	if helper || os.Getenv("TENURE_TEST_AS_COMMAND") != "" {
 		main()
 	}

@@ -130,7 +130,7 @@ const runExamples = `  # Run a worker for each of 16 partitions. Run the same in
 // The values of --output.
 const (
 	outputPrefix = "prefix"
-	outputRaw    = "raw" // outputJSON is the third value
+	outputRaw    = "raw" // cli.OutputJSON is the third value
 )
 
 // The values of --on-exit.
