@@ -35,13 +35,6 @@ type etcd interface {
 	close()
 }
 
-// A client with a password hedges a request that gets no response within minCopyDelay. The delay doubles with each
-// copy.
-const (
-	minCopyDelay = 250 * time.Millisecond
-	maxCopies    = 4
-)
-
 // requests implements etcd with an etcd client. For leases it uses the client's connection directly. The client's own
 // methods retry while etcd is unavailable (KeepAliveOnce without a backoff) and then return the caller's deadline
 // instead of the cause.
@@ -51,6 +44,8 @@ type requests struct {
 	keys   clientv3.KV
 
 	hasPassword bool // if so, the client would authenticate for each gRPC stream
+
+	latency latency // decides when a request is hedged
 }
 
 func newRequests(client *clientv3.Client) *requests {
@@ -65,24 +60,32 @@ func newRequests(client *clientv3.Client) *requests {
 }
 
 func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrantResponse, error) {
+	sent := time.Now()
 	granted, err := r.leases.LeaseGrant(
 		clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
+	if err == nil {
+		r.latency.observe(time.Since(sent))
+	}
+
 	return granted, r.failure(ctx, err)
 }
 
 // read uses the client's KV, which may add a prefix to each key. The user may not have access to any other key.
 func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.TxnResponse, error) {
-	send := func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	delay := r.latency.copyDelay()
+
+	response, took, err := hedge(ctx, delay, func(ctx context.Context, isCopy bool) (*clientv3.TxnResponse, error) {
+		// Until a copy proves otherwise, the whole cluster is this slow. So the next read waits longer for its copies.
+		if isCopy {
+			r.latency.observe(delay)
+		}
+
 		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
+	})
+	if err == nil {
+		r.latency.observe(took)
 	}
 
-	// These renewals do not stay on a connection that has responded, as those on a keepalive stream do. See hedge.
-	if r.hasPassword {
-		response, err := hedge(ctx, send)
-		return response, r.failure(ctx, err)
-	}
-
-	response, err := send(ctx)
 	return response, r.failure(ctx, err)
 }
 
@@ -106,42 +109,6 @@ func (r *requests) failure(ctx context.Context, err error) error {
 	}
 
 	return err
-}
-
-// hedge sends a request, followed by copies until a response arrives, and returns the first response. The client uses
-// its connections round-robin, so a copy avoids an unresponsive one. Without hedging, if one of two connections is
-// unresponsive, each renewal on the healthy one would be followed by a read on the other.
-func hedge[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	type result struct {
-		response T
-		err      error
-	}
-
-	// There is room for every copy, so the slower ones do not block after hedge has returned.
-	results := make(chan result, maxCopies)
-	delay := minCopyDelay
-
-	for copies := 1; ; copies++ {
-		go func() {
-			response, err := send(ctx)
-			results <- result{response: response, err: err}
-		}()
-
-		var next <-chan time.Time
-		if copies < maxCopies {
-			next = time.After(delay)
-		}
-
-		select {
-		case first := <-results:
-			return first.response, first.err
-		case <-next:
-			delay *= 2
-		}
-	}
 }
 
 func (r *requests) close() { r.shared.release() }

@@ -16,11 +16,32 @@ import (
 func (r *requests) keepAlive(
 	ctx context.Context, id clientv3.LeaseID,
 ) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
-	if r.hasPassword && !r.shared.viaProxy.Load() {
-		response, err := r.keepAliveWithoutStream(ctx, id)
-		return response, false, err
+	// A gRPC proxy responds on its own schedule, so a late response is no sign of a hung node.
+	if r.shared.viaProxy.Load() {
+		response, err = r.keepAliveOnStream(ctx, id)
+		return response, true, err
 	}
 
+	send := func(ctx context.Context, isCopy bool) (*pb.LeaseKeepAliveResponse, error) {
+		if r.hasPassword {
+			return r.keepAliveWithoutStream(ctx, id)
+		}
+
+		// The idle keepalive streams may all lead to the node that has not responded.
+		if isCopy {
+			r.shared.closeIdle()
+		}
+
+		return r.keepAliveOnStream(ctx, id)
+	}
+
+	// A new keepalive stream may reveal a proxy.
+	response, _, err = hedge(ctx, r.latency.copyDelay(), send)
+	return response, r.shared.viaProxy.Load(), err
+}
+
+// keepAliveOnStream sends a renewal on an idle keepalive stream, or on a new one.
+func (r *requests) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
 	for {
 		stream := r.shared.takeIdle()
 		isReused := stream != nil
@@ -38,16 +59,15 @@ func (r *requests) keepAlive(
 		isStillOpen := stop()
 
 		if err == nil {
-			viaProxy := r.shared.viaProxy.Load()
 			switch {
-			case viaProxy:
+			case r.shared.viaProxy.Load():
 				// While a keepalive stream is open, a proxy renews the lease on its own schedule and responds only then.
 				stream.cancel()
 			case isStillOpen:
 				r.shared.putIdle(stream)
 			}
 
-			return response, viaProxy, nil
+			return response, nil
 		}
 
 		// The idle keepalive streams probably use the same connection or etcd node, and would fail in the same way.
@@ -57,7 +77,7 @@ func (r *requests) keepAlive(
 		// A reused keepalive stream may have failed while it was idle: the connection broke, the etcd node stopped or the
 		// token expired. That says nothing about etcd now, so only the failure of a new one is reported.
 		if !isReused || ctx.Err() != nil {
-			return nil, false, r.failure(ctx, err)
+			return nil, r.failure(ctx, err)
 		}
 	}
 }
@@ -119,14 +139,10 @@ func (r *requests) send(
 func (r *requests) keepAliveWithoutStream(
 	ctx context.Context, id clientv3.LeaseID,
 ) (*pb.LeaseKeepAliveResponse, error) {
-	response, err := hedge(ctx, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
-		response := &pb.LeaseKeepAliveResponse{}
-		request := &pb.LeaseKeepAliveRequest{ID: int64(id)}
-		err := r.shared.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, request, response)
-		return response, err //nolint:wrapcheck // It is wrapped below.
-	})
+	request := &pb.LeaseKeepAliveRequest{ID: int64(id)}
+	response := &pb.LeaseKeepAliveResponse{}
 
-	if err != nil {
+	if err := r.shared.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, request, response); err != nil {
 		return nil, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
 	}
 

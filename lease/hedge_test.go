@@ -1,0 +1,179 @@
+package lease
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap/zaptest"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
+)
+
+func TestHedge_KeepsTrustWhileNodesHang(t *testing.T) {
+	t.Parallel()
+
+	for _, cluster := range []struct{ hung, nodes int }{{1, 2}, {1, 3}, {2, 5}} {
+		for _, ttl := range []time.Duration{2 * time.Second, 10 * time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				client := &unluckyClient{nodes: cluster.nodes}
+				term := startSimulatedTerm(t, ttl, client.intercept)
+				awaitRenewal(t, term)
+
+				// From now on, each keepalive and each read goes to a hung node first.
+				client.hung.Store(int64(cluster.hung))
+				defer client.hung.Store(0)
+
+				<-time.After(time.Minute)
+				require.NoError(t, term.Err(), "%+v, TTL %v", cluster, ttl)
+			})
+		}
+	}
+}
+
+func TestHedge_AddsNoLoadToSlowCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var reads atomic.Int64
+		client, link := etcdsim.New(t, 1).Client(interceptCalls(func(_ context.Context, call unaryCall) error {
+			reads.Add(1)
+			return call.send()
+		}))
+
+		etcd := newRequests(client)
+		defer etcd.close()
+
+		requestsOfRead := func(timeout time.Duration) int {
+			_, _ = etcd.read(contextFor(t, timeout), []clientv3.Op{clientv3.OpGet(testKey)})
+			return int(reads.Swap(0))
+		}
+
+		require.Equal(t, 1, requestsOfRead(time.Second))
+
+		// All requests become slow. The first one looks like a hung node.
+		link.Delay(time.Second)
+		require.Equal(t, 1+hedgeCopies, requestsOfRead(time.Second))
+
+		// Its copies got no response either, so the next reads are not copied, whether they time out or succeed.
+		require.Equal(t, 1, requestsOfRead(time.Second))
+		link.Delay(time.Second / 2)
+		<-time.After(2 * time.Second)
+
+		for range 3 {
+			require.Equal(t, 1, requestsOfRead(testTimeout))
+		}
+
+		// One quick response ends that caution.
+		link.Heal()
+		require.Equal(t, 1, requestsOfRead(time.Second))
+		link.Delay(time.Second)
+		require.Equal(t, 1+hedgeCopies, requestsOfRead(time.Second))
+	})
+}
+
+func TestHedge_IgnoresFailedCopies(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, took, err := hedge(t.Context(), minCopyDelay, func(ctx context.Context, isCopy bool) (int, error) {
+			if isCopy {
+				return 0, errUnknown
+			}
+
+			pause(ctx, time.Second)
+			return 0, ctx.Err()
+		})
+
+		require.NoError(t, err)
+		require.Equal(t, time.Second, took)
+	})
+}
+
+// startSimulatedTerm starts a keeper on a simulated etcd, and returns its first term.
+func startSimulatedTerm(t *testing.T, ttl time.Duration, change func(*clientv3.Config)) *Term {
+	t.Helper()
+
+	client, _ := etcdsim.New(t, 1).Client(change)
+	keeper, err := NewKeeper(t.Context(), client, &Options{TTL: ttl, Clock: testkit.Clock(), Logger: zaptest.NewLogger(t)})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, keeper.Close(context.Background())) })
+
+	return awaitTerm(t, keeper)
+}
+
+// unluckyClient uses its nodes round-robin, with the worst luck: whenever time passes, the process's other requests
+// advance the rotation to the first node.
+type unluckyClient struct {
+	nodes int
+	hung  atomic.Int64 // how many of the first nodes do not respond
+
+	mu       sync.Mutex
+	next     int
+	pickedAt time.Time
+}
+
+func (c *unluckyClient) pick() (node int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if time.Since(c.pickedAt) > 0 {
+		c.next = 0
+	}
+
+	node = c.next % c.nodes
+	c.next++
+	c.pickedAt = time.Now()
+
+	return node
+}
+
+// awaitNode blocks until ctx is canceled if the node hangs.
+func (c *unluckyClient) awaitNode(ctx context.Context, node int) error {
+	if node < int(c.hung.Load()) {
+		<-ctx.Done()
+	}
+
+	return status.FromContextError(ctx.Err()).Err()
+}
+
+func (c *unluckyClient) intercept(config *clientv3.Config) {
+	interceptCalls(func(ctx context.Context, call unaryCall) error {
+		if err := c.awaitNode(ctx, c.pick()); err != nil {
+			return err
+		}
+
+		return call.send()
+	})(config)
+
+	config.DialOptions = append(config.DialOptions, grpc.WithChainStreamInterceptor(func(
+		ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+		options ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		node := c.pick()
+		stream, err := open(ctx, desc, conn, method, options...)
+
+		return streamToNode{ClientStream: stream, awaitNode: func() error { return c.awaitNode(ctx, node) }}, err
+	}))
+}
+
+// streamToNode is a gRPC stream, which stays on its node.
+type streamToNode struct {
+	grpc.ClientStream
+
+	awaitNode func() error
+}
+
+func (s streamToNode) SendMsg(message any) error {
+	if err := s.awaitNode(); err != nil {
+		return err
+	}
+
+	return s.ClientStream.SendMsg(message)
+}
