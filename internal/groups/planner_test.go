@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -130,6 +131,39 @@ func TestPlanner_TTLDoesNotExceedMemberTTL(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, ttl, time.Duration(granted.GrantedTTL)*time.Second)
 		planner.Resign(t.Context())
+	})
+}
+
+// A candidate waits for the others after each lost lease. That must not keep it from ever planning.
+func TestPlanner_IsElectedDespiteShortLeases(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const lifetime = returnsWithin / 2
+		client, _ := etcdsim.New(t, 1).Client()
+		keeper := harness.StartKeeper(t, client, 10*time.Second)
+		s := startStore(t, client, keeper)
+
+		// The member keeps losing its lease before the wait is over.
+		ctx, cancel := context.WithCancel(t.Context())
+		var losing sync.WaitGroup
+		defer losing.Wait()
+		defer cancel()
+
+		losing.Go(func() {
+			for ctx.Err() == nil {
+				if term, err := keeper.Term(ctx); err == nil {
+					term.ReportGone()
+				}
+
+				<-time.After(lifetime)
+			}
+		})
+		synctest.Wait()
+
+		// It waits under two leases, and runs for planner under the third.
+		began := time.Now()
+		becomePlanner(t, s, tenure.NewGroup("orders", "billing"), "a").Resign(t.Context())
+		require.WithinRange(t, time.Now(), began.Add(2*lifetime), began.Add(3*lifetime))
 	})
 }
 

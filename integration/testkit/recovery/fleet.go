@@ -28,6 +28,7 @@ import (
 // fleet is the members of one group. It observes their handlers, because a watch would add to etcd's load.
 type fleet struct {
 	t        *testing.T
+	size     size
 	etcd     *etcdsim.Etcd
 	capacity etcdsim.Capacity // of the case
 	links    []*etcdsim.Link  // one for each member
@@ -41,15 +42,17 @@ type fleet struct {
 	mu        sync.Mutex
 	handled   map[string]*balancer.Partition // by ID
 	shares    map[string]int                 // running handlers, by owner ID
+	owners    map[string]string              // the latest one, by partition ID
 	starts    int
+	moves     int
 	countedAt time.Time // when the counts were reset
 	changedAt time.Time // when a handler last started or returned
 }
 
-func newFleet(t *testing.T, capacity etcdsim.Capacity) *fleet {
+func newFleet(t *testing.T, size size, capacity etcdsim.Capacity) *fleet {
 	t.Helper()
 
-	ids := make([]string, partitions)
+	ids := make([]string, size.partitions)
 	for i := range ids {
 		ids[i] = strconv.Itoa(i)
 	}
@@ -59,11 +62,13 @@ func newFleet(t *testing.T, capacity etcdsim.Capacity) *fleet {
 
 	f := &fleet{
 		t:         t,
+		size:      size,
 		etcd:      etcdsim.New(t, rand.Uint64()),
 		capacity:  capacity,
 		source:    balancer.Fixed(ids...),
 		handled:   make(map[string]*balancer.Partition),
 		shares:    make(map[string]int),
+		owners:    make(map[string]string),
 		countedAt: time.Now(),
 	}
 
@@ -121,6 +126,11 @@ func (f *fleet) handlerStarted(owner string, p *balancer.Partition) {
 		f.t.Errorf("%s starts a second handler of partition %s", owner, p.ID())
 	}
 
+	if previous := f.owners[p.ID()]; previous != "" && previous != owner {
+		f.moves++
+	}
+
+	f.owners[p.ID()] = owner
 	f.handled[p.ID()] = p
 	f.shares[owner]++
 	f.starts++
@@ -132,8 +142,12 @@ func (f *fleet) handlerReturned(owner string, p *balancer.Partition) {
 	defer f.mu.Unlock()
 
 	delete(f.handled, p.ID())
-	f.shares[owner]--
 	f.changedAt = time.Now()
+
+	f.shares[owner]--
+	if f.shares[owner] == 0 {
+		delete(f.shares, owner)
+	}
 }
 
 // markPositions gives each running handler a new position once per checkpoint interval.
@@ -155,16 +169,17 @@ func (f *fleet) resetCounts() {
 
 	f.requests.claims.Store(0)
 	f.starts = 0
+	f.moves = 0
 	f.countedAt = time.Now()
 }
 
 // settle waits until the given number of members handle even shares of all partitions, and no handler has started or
 // returned for a quiet period. It gives up after two minutes.
-func (f *fleet) settle(size int, quiet time.Duration) Result {
+func (f *fleet) settle(members int, quiet time.Duration) Result {
 	deadline := time.Now().Add(2*time.Minute + quiet)
 
 	for {
-		result := f.result(size, quiet)
+		result := f.result(members, quiet)
 		if result.IsSettled || time.Now().After(deadline) {
 			return result
 		}
@@ -173,17 +188,18 @@ func (f *fleet) settle(size int, quiet time.Duration) Result {
 	}
 }
 
-func (f *fleet) result(size int, quiet time.Duration) Result {
+func (f *fleet) result(members int, quiet time.Duration) Result {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	shares := slices.Collect(maps.Values(f.shares))
-	isEven := len(shares) == size && slices.Max(shares)-slices.Min(shares) <= 1
+	isEven := len(shares) == members && slices.Max(shares)-slices.Min(shares) <= 1
 
 	return Result{
-		IsSettled: isEven && len(f.handled) == partitions && time.Since(f.changedAt) >= quiet,
+		IsSettled: isEven && len(f.handled) == f.size.partitions && time.Since(f.changedAt) >= quiet,
 		Time:      f.changedAt.Sub(f.countedAt),
-		Claims:    float64(f.requests.claims.Load()) / partitions,
-		Starts:    float64(f.starts) / partitions,
+		Claims:    float64(f.requests.claims.Load()) / float64(f.size.partitions),
+		Moves:     f.moves,
+		Starts:    float64(f.starts) / float64(f.size.partitions),
 	}
 }
