@@ -24,10 +24,11 @@ const (
 	textSendTooLarge     = "trying to send message larger than max"
 	textReceivedTooLarge = "grpc: received message larger than max"
 	textConnClosing      = "grpc: the client connection is closing"
+	textHTTPTooLarge     = "unexpected HTTP status code received from server: 413"
 )
 
 // Classify wraps err with the matching sentinel error of package tenure, if any. A timeout counts as
-// [tenure.ErrUnreachable]. The error of a canceled request is returned unchanged.
+// [tenure.ErrUnreachable], and so does the response of a proxy. The error of a canceled request is returned unchanged.
 func Classify(err error) error {
 	sentinel := sentinelOf(err)
 	if sentinel == nil {
@@ -41,6 +42,10 @@ func Classify(err error) error {
 func sentinelOf(err error) error {
 	if err == nil || IsClassified(err) {
 		return nil
+	}
+
+	if isFromPath(err) {
+		return tenure.ErrUnreachable
 	}
 
 	code, text := describe(err)
@@ -66,6 +71,28 @@ func sentinelOf(err error) error {
 	}
 
 	return nil
+}
+
+// isFromPath reports whether err comes from something between the client and etcd, such as a proxy, and may pass.
+//
+// Its code proves nothing about etcd. A proxy that has not loaded its routes or policies yet responds with HTTP's 404
+// or 403, which gRPC reports as Unimplemented or PermissionDenied. Other proxies send those codes themselves.
+func isFromPath(err error) bool {
+	received, isStatus := status.FromError(err)
+	return isStatus && received.Code() != codes.Canceled && !IsFromEtcd(err) && !TooLarge(err)
+}
+
+// IsFromEtcd reports whether err is a response of etcd itself. Nearly all of its messages begin with the name of one of
+// its packages.
+func IsFromEtcd(err error) bool {
+	if err == nil {
+		return false
+	}
+
+	_, text := describe(err)
+	source, _, _ := strings.Cut(text, ": ")
+
+	return slices.Contains([]string{"etcdserver", "auth", "mvcc", textNotPrimary, textProposalDropped}, source)
 }
 
 // IsClassified reports whether err already wraps one of the sentinels that [Classify] adds.
@@ -159,8 +186,8 @@ func NotApplied(err error) bool {
 		rpctypes.ErrGRPCNotCapable, rpctypes.ErrGRPCNotSupportedForLearner)
 }
 
-// TooLarge reports whether a request or its response exceeded a size limit of the client or the server. gRPC returns
-// the same error for both, so use [NotApplied] to learn whether a write may have been applied.
+// TooLarge reports whether a request or its response exceeded a size limit of the client, a proxy or the server. gRPC
+// returns the same error for both, so use [NotApplied] to learn whether a write may have been applied.
 func TooLarge(err error) bool {
 	if err == nil {
 		return false
@@ -169,8 +196,9 @@ func TooLarge(err error) bool {
 	code, text := describe(err)
 	namesGRPCLimit := strings.HasPrefix(text, textSendTooLarge) || strings.HasPrefix(text, textReceivedTooLarge)
 	exceedsGRPCLimit := code == codes.ResourceExhausted && namesGRPCLimit
+	exceedsProxyLimit := strings.HasPrefix(text, textHTTPTooLarge)
 
-	return exceedsGRPCLimit || is(text, rpctypes.ErrGRPCRequestTooLarge)
+	return exceedsGRPCLimit || exceedsProxyLimit || is(text, rpctypes.ErrGRPCRequestTooLarge)
 }
 
 // describe returns the gRPC code and the original text of err, without the text of errors that wrap it.

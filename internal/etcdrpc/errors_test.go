@@ -58,8 +58,21 @@ func TestClassify(t *testing.T) {
 		"wrong password": {
 			err: rpctypes.ErrAuthFailed, sentinel: tenure.ErrPermissionDenied, transient: true, notApplied: true,
 		},
-		"no user":           {err: rpctypes.ErrUserEmpty, sentinel: tenure.ErrPermissionDenied, notApplied: true},
-		"denied by a proxy": {err: status.Error(codes.PermissionDenied, "no"), sentinel: tenure.ErrPermissionDenied},
+		"no user": {err: rpctypes.ErrUserEmpty, sentinel: tenure.ErrPermissionDenied, notApplied: true},
+		"denied by a proxy": {
+			err: status.Error(codes.PermissionDenied, "RBAC: access denied"), sentinel: tenure.ErrUnreachable, transient: true,
+		},
+		"no route in a proxy": {err: status.Error(codes.Unimplemented, ""), sentinel: tenure.ErrUnreachable, transient: true},
+		"limited by a proxy": {
+			err: status.Error(codes.ResourceExhausted, "rate limited"), sentinel: tenure.ErrUnreachable, transient: true,
+		},
+		"too large for a proxy": {
+			err: status.Error(codes.Unknown, textHTTPTooLarge+" (Request Entity Too Large)"), tooLarge: true,
+		},
+		"permission denied, raw": {
+			err: rpctypes.ErrGRPCPermissionDenied, sentinel: tenure.ErrPermissionDenied, notApplied: true,
+		},
+		"compacted, raw": {err: rpctypes.ErrGRPCCompacted, notApplied: true},
 		"token expired": {
 			err: rpctypes.ErrInvalidAuthToken, sentinel: tenure.ErrPermissionDenied, transient: true, notApplied: true,
 		},
