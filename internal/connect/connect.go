@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -36,8 +37,9 @@ const (
 	// whole fleet may authenticate concurrently, and etcd completes every authentication that it has started.
 	authTimeout = 2 * time.Minute
 
-	// retryDelay is the delay between connection attempts.
-	retryDelay = 100 * time.Millisecond
+	// The backoff between connection attempts.
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = time.Second
 
 	// warnDelay is how long Open waits for etcd before it logs a diagnosis.
 	warnDelay = time.Second
@@ -54,6 +56,11 @@ type Connection struct {
 	settings Settings
 	tls      func() *tls.Config // returns the current configuration, or nil for a connection without TLS
 	log      *zap.Logger
+
+	// failure is the error of the latest attempt to connect that did not merely time out.
+	failure atomic.Pointer[error]
+
+	warning sync.Once // see warn
 }
 
 // Open connects to etcd. It checks that etcd responds within the dial timeout, that this user may read the prefix, and
@@ -72,20 +79,15 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 			return c, nil
 		}
 
-		if c.Client != nil {
-			// The client has written nothing, so an error from closing it does not matter.
-			_ = c.Client.Close()
-		}
-
 		// Other errors, such as a wrong password, do not go away by waiting.
 		mayRetry := settings.Wait && errors.Is(err, tenure.ErrUnreachable)
-		if !mayRetry || !pause(ctx, retryDelay) {
+		if !mayRetry || !pause(ctx, minRetryDelay) {
 			return nil, err
 		}
 	}
 }
 
-// connect makes one attempt to create and verify the client. If it fails, c.Client may still have to be closed.
+// connect creates and verifies the client, and tries that until the dial timeout.
 func (c *Connection) connect(ctx context.Context) error {
 	if err := c.loadTLS(); err != nil {
 		return err
@@ -107,12 +109,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	stopWarning := c.warnIfSlow(bounded)
 	defer stopWarning()
 
-	err = c.createClient(bounded, password, timeout)
-	if err == nil {
-		err = c.verify(bounded)
-	}
-
-	if err != nil {
+	if err := c.awaitEtcd(bounded, password, timeout); err != nil {
 		// The probes of explain would fail too, and blame etcd for the cancellation.
 		if ctx.Err() != nil {
 			return err
@@ -130,6 +127,36 @@ func (c *Connection) connect(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// awaitEtcd sets c.Client to a client that etcd has served. It retries until ctx is canceled, unless etcd rejects the
+// client, or is not supported. Requests wait for a connection by themselves, but a proxy can fail them immediately.
+func (c *Connection) awaitEtcd(ctx context.Context, password func() string, dialTimeout time.Duration) error {
+	backoff := retry.NewBackoff(minRetryDelay, maxRetryDelay)
+
+	for {
+		err := c.createClient(ctx, password, dialTimeout)
+		if err == nil {
+			if err = c.verify(ctx); err == nil {
+				return nil
+			}
+
+			// The client has written nothing, so an error from closing it does not matter.
+			_ = c.Client.Close()
+		}
+
+		if errors.Is(err, tenure.ErrUnsupported) || c.settings.Rejection(err) != nil {
+			return err
+		}
+
+		if ctx.Err() == nil {
+			c.failure.Store(&err)
+		}
+
+		if backoff.Wait(ctx) != nil {
+			return fmt.Errorf("%w: %w", ctx.Err(), err)
+		}
+	}
 }
 
 // loadTLS reads the certificates, if any, and sets c.tls.
@@ -247,9 +274,16 @@ func (c *Connection) warnIfSlow(ctx context.Context) (stop func()) {
 			return
 		}
 
-		if reasons, rejected := c.diagnose(ctx, nil); ctx.Err() == nil {
-			c.log.Warn("etcd does not respond yet (will retry)", zap.Strings("reasons", reasons), zap.Error(rejected))
+		if reasons, rejected := c.diagnose(ctx, nil, c.settings.Endpoints); ctx.Err() == nil {
+			c.warn(reasons, rejected)
 		}
+	})
+}
+
+// warn logs a diagnosis, once for each dial timeout.
+func (c *Connection) warn(reasons []string, rejected error) {
+	c.warning.Do(func() {
+		c.log.Warn("etcd does not respond yet (will retry)", zap.Strings("reasons", reasons), zap.Error(rejected))
 	})
 }
 

@@ -69,7 +69,8 @@ func (m *monitor) checkAuth(ctx context.Context) {
 	}
 
 	// If etcd rejects our certificate, the read merely times out, as it does in an outage. diagnose tells them apart.
-	if _, rejected := m.conn.diagnose(ctx, err); rejected != nil && ctx.Err() == nil {
+	_, rejected := m.conn.diagnose(ctx, err, m.conn.Client.Endpoints())
+	if rejected != nil && ctx.Err() == nil {
 		m.conn.settings.AuthFailures.Rejected(authOperation, rejected)
 		m.conn.log.Warn("etcd refuses this process (will retry)", zap.Error(rejected))
 	}
