@@ -25,8 +25,10 @@ import (
 //
 // ops and errors are as for [Claim.Checkpoint]. The write is applied at most once, because it compares the revision of
 // the checkpoint that it replaces. If a response is lost and another client writes in the meantime, the error is
-// [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare misses one case: a partition's first
-// checkpoint is deleted while a copy of its request is still in flight.
+// [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare misses two cases:
+//
+//   - A partition's first checkpoint is deleted while a copy of its request is still in flight.
+//   - A proxy sends the request twice, and another client writes in between. Turn off the proxy's retries.
 func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
 	var user userOps
 	if err := user.add(ops); err != nil {
