@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  build-tags: [integration, sdks]
+  build-tags: [integration, sdks, haproxy]
 
 linters:
   default: all

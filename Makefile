@@ -124,6 +124,10 @@ test-servers: build compile-etcds ## Test with etcd 3.5 and 3.6, and check that 
 	go list -C integration/servers/kine -export . >/dev/null
 	$(INTEGRATION_TEST) -parallel 5 -run '^TestOtherEtcd' ./integration
 
+.PHONY: test-haproxy
+test-haproxy: ## Test the advice for load balancers in docs/etcd.md (2 min); needs HAProxy
+	$(GO_TEST) -tags integration,haproxy -vet=off -count 1 -timeout 20m -parallel 4 -run '^TestHAProxy_' ./cmd/tenure
+
 .PHONY: test-azure
 test-azure: ## Run the Event Hubs scenarios against the new, empty hub in TENURE_TEST_EVENTHUB (see docs/testing.md)
 	@test -n "$$TENURE_TEST_EVENTHUB" || { echo "set TENURE_TEST_EVENTHUB to the connection string of a new event hub" \

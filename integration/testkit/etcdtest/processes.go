@@ -112,7 +112,7 @@ type process struct {
 
 // StartProcesses runs an etcd cluster of n nodes in separate processes until the test ends. The test binary's TestMain
 // must call [RunMember]. Options can change only these settings: timing, fsync, the snapshot count, the limits on
-// operations and request bytes, the quota, the token lifetime, and the advertised peer URL.
+// operations and request bytes, the quota, the token lifetime, and the advertised URLs.
 func StartProcesses(tb testing.TB, n int, options ...Option) *Processes {
 	tb.Helper()
 	binary, err := os.Executable()
@@ -164,7 +164,7 @@ func writeConfig(tb testing.TB, cfg *embed.Config) string {
 	encoded, err := json.Marshal(map[string]any{
 		"name": cfg.Name, "data-dir": cfg.Dir, "log-level": "error", "enable-grpc-gateway": false,
 		"initial-cluster": cfg.InitialCluster, "initial-cluster-token": cfg.InitialClusterToken,
-		"listen-client-urls": client, "advertise-client-urls": client,
+		"listen-client-urls": client, "advertise-client-urls": cfg.AdvertiseClientUrls[0].String(),
 		"listen-peer-urls": peer, "initial-advertise-peer-urls": cfg.AdvertisePeerUrls[0].String(),
 		"heartbeat-interval": cfg.TickMs, "election-timeout": cfg.ElectionMs, "unsafe-no-fsync": cfg.UnsafeNoFsync,
 		"max-txn-ops": cfg.MaxTxnOps, "max-request-bytes": cfg.MaxRequestBytes, "snapshot-count": cfg.SnapshotCount,
