@@ -11,8 +11,8 @@ import (
 // With these options, a client with a password shares one authentication among all requests that need a token, and a
 // request's timeout does not cancel an Authenticate call in flight. Without them, etcd's client authenticates for each
 // gRPC stream that it opens, and for each request that was sent with an expired token. Each authentication costs etcd
-// about 70 ms of CPU time; docs/scaling.md in the repository shows how long a whole fleet takes. Clients without a
-// password are not affected.
+// about 70 ms of CPU time; docs/scaling.md in the repository shows how long a whole fleet takes. An authentication
+// also avoids an etcd node that hangs. Clients without a password are not affected.
 //
 // All clients try to reconnect every second. gRPC's default backoff grows to two minutes, by which time the lease has
 // expired.

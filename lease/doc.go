@@ -140,11 +140,14 @@ clock drift, which the margin covers. (The etcd client library counts from the a
 drops packets silently, its concurrency.Session ends only after the key is gone.)
 
 Renewals are sent every third of the TTL, with a jitter of 10 %. They are aligned across processes, which halves etcd's
-load. If a renewal is not confirmed within a twelfth of the TTL, or within twice the duration of the last confirmed one
-if that is longer, the keeper hedges it with a concurrent renewal. The client balances requests over its endpoints, so
-the second one is likely to avoid an unresponsive etcd node. If the client's token is no longer valid, one renewal
-authenticates and the others wait. Failed renewals are retried with a jittered backoff. Their errors do not end the term
-early. If trust expires, the term reports the last error as the reason.
+load. If one of a renewal's requests takes eight times as long as etcd's recent reads, and at least 250 ms, the keeper
+sends three copies together. The client uses its endpoints in turn, so one of them avoids an etcd node that hangs. If
+the renewal is not confirmed within a twelfth of the TTL, or within twice the duration of the last confirmed one if that
+is longer, the keeper starts another one concurrently.
+
+If the client's token is no longer valid, one renewal authenticates and the others wait. Failed renewals are retried
+with a jittered backoff. Their errors do not end the term early. If trust expires, the term reports the last error as
+the reason.
 
 The response to a renewal does not extend trust on its own. A leader that was paused and resumed keeps responding to
 renewals until it learns of its successor, which may already have expired those leases. Each renewal is therefore

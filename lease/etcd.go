@@ -45,7 +45,7 @@ type requests struct {
 
 	hasPassword bool // if so, the client would authenticate for each gRPC stream
 
-	latency latency // decides when a request is hedged
+	hedging hedging
 }
 
 func newRequests(client *clientv3.Client) *requests {
@@ -64,7 +64,7 @@ func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrant
 	granted, err := r.leases.LeaseGrant(
 		clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
 	if err == nil {
-		r.latency.observe(time.Since(sent))
+		r.hedging.observeGrant(time.Since(sent))
 	}
 
 	return granted, r.failure(ctx, err)
@@ -72,18 +72,19 @@ func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrant
 
 // read uses the client's KV, which may add a prefix to each key. The user may not have access to any other key.
 func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.TxnResponse, error) {
-	delay := r.latency.copyDelay()
-
-	response, took, err := hedge(ctx, delay, func(ctx context.Context, isCopy bool) (*clientv3.TxnResponse, error) {
-		// Until a copy proves otherwise, the whole cluster is this slow. So the next read waits longer for its copies.
-		if isCopy {
-			r.latency.observe(delay)
-		}
-
+	send := func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
-	})
+	}
+
+	if r.hedging.isReading.Swap(true) {
+		response, err := send(ctx)
+		return response, r.failure(ctx, err)
+	}
+	defer r.hedging.isReading.Store(false)
+
+	response, took, err := etcdrpc.Hedge(ctx, r.hedging.awaitCopies, send)
 	if err == nil {
-		r.latency.observe(took)
+		r.hedging.observeRead(took)
 	}
 
 	return response, r.failure(ctx, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap/zaptest"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
@@ -39,7 +40,7 @@ func TestHedge_KeepsTrustWhileNodesHang(t *testing.T) {
 	}
 }
 
-func TestHedge_AddsNoLoadToSlowCluster(t *testing.T) {
+func TestHedge_SparesSlowCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var reads atomic.Int64
@@ -51,48 +52,39 @@ func TestHedge_AddsNoLoadToSlowCluster(t *testing.T) {
 		etcd := newRequests(client)
 		defer etcd.close()
 
-		requestsOfRead := func(timeout time.Duration) int {
-			_, _ = etcd.read(contextFor(t, timeout), []clientv3.Op{clientv3.OpGet(testKey)})
+		// requestsOf reads concurrently, as the attempts of a late renewal do, and returns how many requests that took.
+		requestsOf := func(attempts int) int {
+			var reading errgroup.Group
+			for range attempts {
+				reading.Go(func() error {
+					_, err := etcd.read(t.Context(), []clientv3.Op{clientv3.OpGet(testKey)})
+					return err
+				})
+			}
+
+			require.NoError(t, reading.Wait())
 			return int(reads.Swap(0))
 		}
 
-		require.Equal(t, 1, requestsOfRead(time.Second))
+		const copies = 3
+		require.Equal(t, 1, requestsOf(1))
 
-		// All requests become slow. The first one looks like a hung node.
+		// All requests become slow, which looks like a hung node at first. Only one attempt at a time has copies.
 		link.Delay(time.Second)
-		require.Equal(t, 1+hedgeCopies, requestsOfRead(time.Second))
+		require.Equal(t, 5+copies, requestsOf(5))
 
-		// Its copies got no response either, so the next reads are not copied, whether they time out or succeed.
-		require.Equal(t, 1, requestsOfRead(time.Second))
-		link.Delay(time.Second / 2)
-		<-time.After(2 * time.Second)
+		// That may have been a single stall, so the next renewal is still protected.
+		require.Equal(t, 1+copies, requestsOf(1))
 
-		for range 3 {
-			require.Equal(t, 1, requestsOfRead(testTimeout))
-		}
+		// After two slow reads, the cluster counts as slow.
+		require.Equal(t, 1, requestsOf(1))
+		require.Equal(t, 5, requestsOf(5))
 
-		// One quick response ends that caution.
+		// One quick response ends that.
 		link.Heal()
-		require.Equal(t, 1, requestsOfRead(time.Second))
+		require.Equal(t, 1, requestsOf(1))
 		link.Delay(time.Second)
-		require.Equal(t, 1+hedgeCopies, requestsOfRead(time.Second))
-	})
-}
-
-func TestHedge_IgnoresFailedCopies(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		_, took, err := hedge(t.Context(), minCopyDelay, func(ctx context.Context, isCopy bool) (int, error) {
-			if isCopy {
-				return 0, errUnknown
-			}
-
-			pause(ctx, time.Second)
-			return 0, ctx.Err()
-		})
-
-		require.NoError(t, err)
-		require.Equal(t, time.Second, took)
+		require.Equal(t, 1+copies, requestsOf(1))
 	})
 }
 

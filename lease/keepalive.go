@@ -9,6 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // keepAlive implements etcd. Unless the client has a password, it uses the keepalive streams that all keepers of the
@@ -16,28 +18,41 @@ import (
 func (r *requests) keepAlive(
 	ctx context.Context, id clientv3.LeaseID,
 ) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
-	// A gRPC proxy responds on its own schedule, so a late response is no sign of a hung node.
-	if r.shared.viaProxy.Load() {
+	switch {
+	case r.shared.viaProxy.Load():
+		// A gRPC proxy responds on its own schedule, so a late response is no sign of a hung node.
 		response, err = r.keepAliveOnStream(ctx, id)
-		return response, true, err
+	case r.hasPassword:
+		response, err = r.keepAliveWithoutStream(ctx, id)
+	default:
+		response, err = r.keepAliveOnAnyStream(ctx, id)
 	}
 
-	send := func(ctx context.Context, isCopy bool) (*pb.LeaseKeepAliveResponse, error) {
-		if r.hasPassword {
-			return r.keepAliveWithoutStream(ctx, id)
+	// A new keepalive stream may have revealed a proxy.
+	return response, r.shared.viaProxy.Load(), err
+}
+
+// keepAliveOnAnyStream sends a renewal on a keepalive stream, and on new ones too if the response is late.
+func (r *requests) keepAliveOnAnyStream(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) { return r.keepAliveOnStream(ctx, id) }
+
+	if r.hedging.isRenewing.Swap(true) {
+		return send(ctx)
+	}
+	defer r.hedging.isRenewing.Store(false)
+
+	awaitCopies := func(ctx context.Context) error {
+		if err := r.hedging.awaitCopies(ctx); err != nil {
+			return err
 		}
 
 		// The idle keepalive streams may all lead to the node that has not responded.
-		if isCopy {
-			r.shared.closeIdle()
-		}
-
-		return r.keepAliveOnStream(ctx, id)
+		r.shared.closeIdle()
+		return nil
 	}
 
-	// A new keepalive stream may reveal a proxy.
-	response, _, err = hedge(ctx, r.latency.copyDelay(), send)
-	return response, r.shared.viaProxy.Load(), err
+	response, _, err := etcdrpc.Hedge(ctx, awaitCopies, send)
+	return response, err
 }
 
 // keepAliveOnStream sends a renewal on an idle keepalive stream, or on a new one.
@@ -139,10 +154,16 @@ func (r *requests) send(
 func (r *requests) keepAliveWithoutStream(
 	ctx context.Context, id clientv3.LeaseID,
 ) (*pb.LeaseKeepAliveResponse, error) {
-	request := &pb.LeaseKeepAliveRequest{ID: int64(id)}
-	response := &pb.LeaseKeepAliveResponse{}
+	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
+		response := &pb.LeaseKeepAliveResponse{}
+		request := &pb.LeaseKeepAliveRequest{ID: int64(id)}
+		err := r.shared.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, request, response)
+		return response, err //nolint:wrapcheck // It is wrapped below.
+	}
 
-	if err := r.shared.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, request, response); err != nil {
+	// These renewals do not stay on a node that has responded, as those on a keepalive stream do. So each is hedged.
+	response, _, err := etcdrpc.Hedge(ctx, r.hedging.awaitCopies, send)
+	if err != nil {
 		return nil, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
 	}
 

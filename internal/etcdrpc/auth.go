@@ -80,8 +80,8 @@ func (l *Interceptor) InterceptRequest(
 	// Start an authentication, or join the one in progress. It may outlive this call, so it uses neither the caller's
 	// messages nor its options, which point to the caller's variables.
 	user := account{target: conn.Target(), name: credentials.GetName(), password: credentials.GetPassword()}
-	send := func(ctx context.Context, into *pb.AuthenticateResponse) error {
-		return invoke(ctx, method, &pb.AuthenticateRequest{Name: user.name, Password: user.password}, into, conn)
+	send := func(ctx context.Context) (*pb.AuthenticateResponse, error) {
+		return requestToken(ctx, user, conn, invoke)
 	}
 
 	results := l.inFlight.DoChan(user.target+"\x00"+user.name+"\x00"+user.password, func() (any, error) {
@@ -104,7 +104,7 @@ func (l *Interceptor) InterceptRequest(
 
 // authenticate returns the cached result for user, or gets a new one with send.
 func (l *Interceptor) authenticate(
-	ctx context.Context, user account, send func(context.Context, *pb.AuthenticateResponse) error,
+	ctx context.Context, user account, send func(context.Context) (*pb.AuthenticateResponse, error),
 ) (*pb.AuthenticateResponse, error) {
 	if earlier := l.cached(user); earlier != nil {
 		return earlier.response, earlier.err
@@ -115,10 +115,9 @@ func (l *Interceptor) authenticate(
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AuthTimeout)
 	defer cancel()
 
-	response := &pb.AuthenticateResponse{}
 	backoff := retry.NewBackoff(minRetryDelay, maxRetryDelay)
 	for {
-		err := send(ctx, response)
+		response, err := send(ctx)
 
 		// An etcd that is busy checking passwords accepts some, but cannot commit their tokens in time, and fails as if
 		// it had no leader. The retry happens here, so that all callers share one backoff.
@@ -129,6 +128,24 @@ func (l *Interceptor) authenticate(
 		l.cache(user, response, err)
 		return response, err
 	}
+}
+
+// requestToken sends an authentication to etcd.
+//
+// If a token expires while a node hangs, this request may go to that node, and all renewals wait for it. But it is also
+// late when a whole fleet authenticates, and copies would multiply the backlog. So they need a sign of a hung node.
+func requestToken(
+	ctx context.Context, user account, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+) (*pb.AuthenticateResponse, error) {
+	send := func(ctx context.Context) (*pb.AuthenticateResponse, error) {
+		request := &pb.AuthenticateRequest{Name: user.name, Password: user.password}
+		response := &pb.AuthenticateResponse{}
+
+		return response, invoke(ctx, pb.Auth_Authenticate_FullMethodName, request, response, conn)
+	}
+
+	response, _, err := Hedge(ctx, func(ctx context.Context) error { return awaitHungNode(ctx, conn, invoke) }, send)
+	return response, err
 }
 
 // InterceptStream expires the cached token when a gRPC stream suggests that etcd no longer accepts it.

@@ -3,6 +3,8 @@
 // It classifies errors (errors.go): why a request failed, whether to retry it, and whether a failed write may have been
 // applied.
 //
+// It hedges requests, so that an etcd node that hangs does not hold them up (hedge.go).
+//
 // It also minimizes the Authenticate requests of clients with a password. etcd's client authenticates for each gRPC
 // stream that it opens, and for each request that was sent with an expired token. Each authentication costs etcd about
 // 70 ms of CPU time, even if the request was canceled in the meantime, so clients that retry after a timeout can

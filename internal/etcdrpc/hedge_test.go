@@ -1,0 +1,100 @@
+package etcdrpc
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+func TestHedge_IgnoresFailedCopy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var sent atomic.Int32
+
+		_, took, err := Hedge(t.Context(), afterSecond, func(ctx context.Context) (int, error) {
+			if sent.Add(1) == 2 {
+				return 0, rpctypes.ErrNoLeader
+			}
+
+			return 0, retry.Sleep(ctx, time.Minute)
+		})
+
+		require.NoError(t, err)
+		require.Equal(t, time.Minute, took)
+	})
+}
+
+func TestHedge_FailsIfAllCopiesFail(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var sent atomic.Int32
+
+		_, _, err := Hedge(t.Context(), afterSecond, func(ctx context.Context) (int, error) {
+			if sent.Add(1) > 1 {
+				return 0, rpctypes.ErrNoLeader
+			}
+
+			return 0, retry.Sleep(ctx, time.Minute)
+		})
+
+		require.ErrorIs(t, err, rpctypes.ErrNoLeader)
+	})
+}
+
+func TestRequestToken_AvoidsHungNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := &slowNodes{delays: []time.Duration{time.Hour, 0, 0}, password: 70 * time.Millisecond}
+		began := time.Now()
+
+		_, err := requestToken(t.Context(), account{}, nil, etcd.invoke)
+		require.NoError(t, err)
+		require.Less(t, time.Since(began), 3*time.Second)
+	})
+}
+
+// A whole fleet authenticates, which may or may not delay the nodes' other responses.
+func TestRequestToken_IsNotCopiedForBacklog(t *testing.T) {
+	t.Parallel()
+
+	for _, delays := range [][]time.Duration{{0, 0, 0}, {time.Second / 2, 2 * time.Second, 10 * time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			etcd := &slowNodes{delays: delays, password: time.Minute}
+
+			_, err := requestToken(t.Context(), account{}, nil, etcd.invoke)
+			require.NoError(t, err)
+			require.EqualValues(t, 1, etcd.authentications.Load())
+		})
+	}
+}
+
+func afterSecond(ctx context.Context) error { return retry.Sleep(ctx, time.Second) }
+
+// slowNodes are etcd nodes that get requests round-robin.
+type slowNodes struct {
+	delays   []time.Duration // of each node's responses
+	password time.Duration   // what an authentication takes in addition
+
+	requests, authentications atomic.Int64
+}
+
+func (n *slowNodes) invoke(
+	ctx context.Context, method string, _, _ any, _ *grpc.ClientConn, _ ...grpc.CallOption,
+) error {
+	delay := n.delays[int(n.requests.Add(1)-1)%len(n.delays)]
+	if method == pb.Auth_Authenticate_FullMethodName {
+		n.authentications.Add(1)
+		delay += n.password
+	}
+
+	return retry.Sleep(ctx, delay)
+}
