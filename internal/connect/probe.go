@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -143,7 +144,12 @@ func explainCertificate(address string, err error) (reason, do string) {
 // unlessProxy returns a finding about a TLS server, but without its fix if that server is not etcd. While a proxy has
 // no route to etcd, it may end TLS itself, with a default certificate.
 func unlessProxy(ctx context.Context, address, finding, fix string) (reason, do string) {
-	if r := ask(ctx, address, unverified()); r.from == fromOther {
+	r := ask(ctx, address, unverified())
+
+	// gRPC has these codes for HTTP's 404 and 5xx. Other responses, such as nginx's 400, may come from a healthy proxy
+	// that demands the client certificate which this probe lacks.
+	hasNoRoute := slices.Contains([]codes.Code{codes.Unimplemented, codes.Unavailable, codes.Unknown}, status.Code(r.err))
+	if r.from == fromOther && hasNoRoute {
 		return fmt.Sprintf("%s, but it does not respond as etcd does (is it a proxy?): %v", finding, r.err), ""
 	}
 
@@ -152,7 +158,7 @@ func unlessProxy(ctx context.Context, address, finding, fix string) (reason, do 
 
 // unverified returns a configuration that accepts any server, and presents no certificate.
 func unverified() *tls.Config {
-	return &tls.Config{InsecureSkipVerify: true} //nolint:gosec // Probes send no credentials, and only affect the diagnosis.
+	return &tls.Config{InsecureSkipVerify: true} //nolint:gosec // Probes send no credentials.
 }
 
 // handshake makes a TLS connection without gRPC, which would reduce its error to text. It does so even for a client

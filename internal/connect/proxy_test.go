@@ -132,6 +132,14 @@ func TestOpen_RejectsWrongPasswordBehindProxy(t *testing.T) {
 	requireProblem(t, err, tenure.ErrPermissionDenied, `password of user "root"`)
 }
 
+// nginx completes the handshake without a client certificate, and then responds with 400.
+func TestOpen_RejectsWrongCABehindProxyThatDemandsCertificate(t *testing.T) {
+	t.Parallel()
+	address := serveTLS(t, faultproxy.HTTPStatus(http.StatusBadRequest))
+
+	requireDiagnosis(t, connect.Settings{Endpoints: []string{"https://" + address}}, "cannot be verified", "--cacert")
+}
+
 // requireWaits requires that Open outlasts its dial timeout, logs a reason with the words, and succeeds after heal.
 func requireWaits(t *testing.T, settings connect.Settings, words string, heal func()) {
 	t.Helper()
