@@ -62,19 +62,28 @@ func TestFleet_OutlastsResponsesOfProxy(t *testing.T) {
 	}
 }
 
+// Whether a renewal keeps going to the hung node is a matter of chance, so this needs many trials. Package lease tests
+// the worst case in virtual time.
 func TestHungFollower_StopsNoWorker(t *testing.T) {
+	testkit.SkipUnlessSoak(t)
 	t.Parallel()
-	f, etcd := newFleetOnThreeNodes(t)
 
-	f.requireOutlastsHungFollowers(etcd, f.startThreeMembers())
-}
+	for range testkit.SoakTrials(t, 1) {
+		t.Run("without a password", func(t *testing.T) {
+			t.Parallel()
+			f, etcd := newFleetOnThreeNodes(t)
 
-func TestHungFollower_StopsNoWorkerWithPassword(t *testing.T) {
-	t.Parallel()
-	f, etcd := newFleetOnThreeNodes(t)
-	etcdtest.EnableAuth(t, etcd.Client(t), "secret")
+			f.requireOutlastsHungFollower(etcd, f.startThreeMembers())
+		})
 
-	f.requireOutlastsHungFollowers(etcd, f.startThreeMembers("--user", "root:secret"))
+		t.Run("with a password", func(t *testing.T) {
+			t.Parallel()
+			f, etcd := newFleetOnThreeNodes(t)
+			etcdtest.EnableAuth(t, etcd.Client(t), "secret")
+
+			f.requireOutlastsHungFollower(etcd, f.startThreeMembers("--user", "root:secret"))
+		})
+	}
 }
 
 // newFleetOnThreeNodes returns a fleet with the default TTL, whose six workers each checkpoint once a second.
@@ -103,20 +112,14 @@ func (f *fleet) startThreeMembers(flags ...string) map[string]int64 {
 	return f.awaitBeats(nil)
 }
 
-// requireOutlastsHungFollowers pauses a follower for longer than the TTL. "make soak" repeats that.
-func (f *fleet) requireOutlastsHungFollowers(etcd *etcdtest.Processes, fences map[string]int64) {
+// requireOutlastsHungFollower pauses a follower, and requires that the workers are still running when a lease that was
+// not renewed would have expired. The follower stays paused.
+func (f *fleet) requireOutlastsHungFollower(etcd *etcdtest.Processes, fences map[string]int64) {
 	f.t.Helper()
 
-	for trial := range testkit.SoakTrials(f.t, 1) {
-		follower := (leaderOf(f.t, etcd) + 1 + trial%2) % 3
-		etcd.Pause(follower)
-		<-time.After(f.ttl * 3 / 2)
-		f.requireUndisturbed(fences)
-
-		// The next trial needs this node for its quorum.
-		etcd.Resume(follower)
-		awaitReady(f.t, etcd.Endpoints()[follower])
-	}
+	etcd.Pause((leaderOf(f.t, etcd) + 1) % 3)
+	<-time.After(f.ttl * 3 / 2)
+	f.requireUndisturbed(fences)
 }
 
 // leaderOf returns the index of the leader. Unlike etcd.Leader, it needs no password.
@@ -130,12 +133,6 @@ func leaderOf(t *testing.T, etcd *etcdtest.Processes) (leader int) {
 	}, harness.Timeout, 100*time.Millisecond)
 
 	return leader
-}
-
-// awaitReady waits until an etcd node serves linearizable reads.
-func awaitReady(t *testing.T, endpoint string) {
-	t.Helper()
-	require.Eventually(t, func() bool { return serves(endpoint+"/readyz", "ok") }, harness.Timeout, 100*time.Millisecond)
 }
 
 // serves reports whether a URL responds successfully, and with the given text.

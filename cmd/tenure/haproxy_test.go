@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // These tests run Debian's HAProxy with the configuration in docs/etcd.md.
@@ -28,13 +29,9 @@ func TestHAProxy_HidesHungFollower(t *testing.T) {
 
 	inBothModes(t, func(f *fleet, etcd *etcdtest.Processes, _ *haproxy) {
 		fences := f.startThreeMembers()
-		f.requireOutlastsHungFollowers(etcd, fences)
+		f.requireOutlastsHungFollower(etcd, fences)
 
-		// A new member can start while a node hangs.
-		follower := (etcd.Leader() + 1) % 3
-		etcd.Pause(follower)
-		defer etcd.Resume(follower)
-
+		// A new member can start while the node hangs.
 		f.start("run", "--group", "orders/support", "--partitions", "1", "--", "sleep", "600").
 			logged("partition claimed", 1)
 		f.requireUndisturbed(fences)
@@ -105,7 +102,11 @@ func inBothModes(t *testing.T, test func(*fleet, *etcdtest.Processes, *haproxy))
 	require.True(t, found)
 	documented, _, _ = strings.Cut(documented, "```")
 
-	toHTTP := strings.NewReplacer("mode tcp", "mode http", "bind :2379", "bind :2379 proto h2", " track", " proto h2 track")
+	toHTTP := strings.NewReplacer(
+		"mode tcp", "mode http",
+		"bind :2379", "bind :2379 proto h2",
+		" track", " proto h2 track",
+	)
 
 	for mode, config := range map[string]string{"TCP": documented, "HTTP2": toHTTP.Replace(documented)} {
 		t.Run(mode, func(t *testing.T) {
@@ -132,6 +133,12 @@ func inBothModes(t *testing.T, test func(*fleet, *etcdtest.Processes, *haproxy))
 			}
 		})
 	}
+}
+
+// awaitReady waits until an etcd node serves linearizable reads.
+func awaitReady(t *testing.T, endpoint string) {
+	t.Helper()
+	require.Eventually(t, func() bool { return serves(endpoint+"/readyz", "ok") }, harness.Timeout, 100*time.Millisecond)
 }
 
 type haproxy struct {

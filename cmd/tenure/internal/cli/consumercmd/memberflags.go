@@ -36,7 +36,7 @@ func (f *memberFlags) define(
 
 	flags.DurationVar(&f.LeaseTTL, "ttl", 0,
 		"time until other processes claim the partitions of a dead process, in whole seconds"+cli.TTLDefault)
-	f.StatusFlags.Define(flags, "", "serve /metrics, /healthz and /readyz on this `address`, such as :9090")
+	f.Define(flags, "", "serve /metrics, /healthz and /readyz on this `address`, such as :9090")
 	flags.IntVar(&f.Weight, "weight", 1, "share of the partitions, relative to the other processes")
 	flags.StringVar(&f.ProgramVersion, "program-version", version,
 		"`version` of your program, shown by member list, top and the metrics (default: $TENURE_PROGRAM_VERSION)")
