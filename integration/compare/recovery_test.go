@@ -19,6 +19,9 @@ func benchRecovery(t *testing.T, m mode) figures {
 		"pause":     {duration: {1.8}, claimsSent: {3}},
 		"cut":       {duration: {4.1}, claimsSent: {5.46}},
 		"slow_disk": {duration: {4.5}, claimsSent: {2}},
+
+		// The medians of fifteen runs with commit 044ac3a8.
+		"cut_three": {duration: {1.96}, claimsSent: {3.03}},
 	}
 
 	results := make(figures)
