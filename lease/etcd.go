@@ -80,6 +80,7 @@ func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.Txn
 		response, err := send(ctx)
 		return response, r.failure(ctx, err)
 	}
+
 	defer r.hedging.isReading.Store(false)
 
 	response, took, err := etcdrpc.Hedge(ctx, r.hedging.awaitCopies, send)

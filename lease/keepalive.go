@@ -39,6 +39,7 @@ func (r *requests) keepAliveOnAnyStream(ctx context.Context, id clientv3.LeaseID
 	if r.hedging.isRenewing.Swap(true) {
 		return send(ctx)
 	}
+
 	defer r.hedging.isRenewing.Store(false)
 
 	awaitCopies := func(ctx context.Context) error {
