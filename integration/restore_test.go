@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/checker"
@@ -51,8 +52,14 @@ func TestGroup_SurvivesEtcdRestore(t *testing.T) {
 
 	c.etcd.Stop()
 	c.client = etcd.Client(t)
-	now, err := c.client.Get(t.Context(), c.prefix)
+
+	// The members may have claimed partitions already, so the new recording starts with the current owners.
+	now, err := c.client.Get(t.Context(), c.prefix+"ownership/", clientv3.WithPrefix())
 	require.NoError(t, err)
+	for _, ownership := range now.Kvs {
+		c.follow(checker.Changes([]*clientv3.Event{{Kv: ownership}}))
+	}
+
 	c.etcd = checker.RecordFrom(c.client, c.prefix, now.Header.Revision, member.Now, c.follow)
 	t.Cleanup(c.etcd.Stop)
 	c.awaitHandled()
