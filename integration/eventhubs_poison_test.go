@@ -97,7 +97,7 @@ func TestEventHubs_SkipsUndecodableEvents(t *testing.T) {
 }
 
 func TestConsume_SkipsUndecodableEvents(t *testing.T) {
-	skipIfShort(t)
+	skipIfShort(t) // It only drives other processes.
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	group := record.FoldGroup(s.group()).String()

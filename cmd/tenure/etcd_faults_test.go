@@ -65,7 +65,7 @@ func TestFleet_OutlastsResponsesOfProxy(t *testing.T) {
 // Whether a renewal keeps going to the hung node is a matter of chance, so this needs many trials. Package lease tests
 // the worst case in virtual time.
 func TestHungFollower_StopsNoWorker(t *testing.T) {
-	testkit.SkipUnlessSoak(t)
+	testkit.SkipUnlessSoak(t) // Each trial waits for 15 s.
 	t.Parallel()
 
 	for range testkit.SoakTrials(t, 1) {

@@ -186,7 +186,7 @@ func handshake(ctx context.Context, address string, config *tls.Config) error {
 	_ = connection.SetReadDeadline(time.Now().Add(probeTimeout))
 
 	if _, err := connection.Read(make([]byte, 1)); operationOf(err) == operationAlert {
-		return err //nolint:wrapcheck // Likewise.
+		return err //nolint:wrapcheck // The caller adds the address.
 	}
 
 	return nil
