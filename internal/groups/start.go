@@ -1,0 +1,78 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/txn"
+)
+
+// IsNew reports whether the group may still get a start position: it has no checkpoint and no list of partitions. In
+// any other group that could skip events, because a partition without a checkpoint may have been added after the start.
+// The snapshot must include checkpoints.
+func (s *Snapshot) IsNew() bool {
+	// A corrupt record may be a checkpoint or the list.
+	return len(s.Checkpoints) == 0 && len(s.Controls.Partitions) == 0 && len(s.Corrupt) == 0
+}
+
+// Start stores the first checkpoints of a new group, if nothing was written to it since the snapshot. It uses one
+// transaction: a group with only some of them would no longer be new, and never get the others. With etcd's default
+// limits, that is enough for 2,000 partitions.
+//
+// Errors: [tenure.ErrInvalidArgument] and [ErrOwned] before any request is sent; [tenure.ErrCheckpointConflict] if the
+// group is not new, or has changed; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. An error also wraps
+// [tenure.ErrOutcomeUnknown] if the transaction may have succeeded or may still succeed.
+func (s *Store) Start(ctx context.Context, since *Snapshot, all []PartitionRecords) error {
+	if !since.IsNew() {
+		return fmt.Errorf("%w: the group has started", tenure.ErrCheckpointConflict)
+	}
+
+	if err := s.validateRewrites(since, all, &RewriteOptions{}); err != nil || len(all) == 0 {
+		return err
+	}
+
+	ctx, leave, err := s.Session.Enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	keys := s.Session.Keys
+	writeID := s.Session.NewID()
+
+	puts := make([]clientv3.Op, len(all))
+	for i, r := range all {
+		c := r.Checkpoint
+		c.LastModifiedTime = time.Now()
+		key := keys.Key(c.Group, record.KindCheckpoint, c.PartitionID)
+		puts[i] = clientv3.OpPut(key, string(record.EncodeCheckpoint(c, writeID)))
+	}
+
+	// etcd limits the sum of a transaction's widths at each level of nesting, which is smallest for a square.
+	var rows []clientv3.Op
+	for row := range slices.Chunk(puts, int(math.Sqrt(float64(len(puts))))) {
+		rows = append(rows, clientv3.OpTxn(nil, row, nil))
+	}
+
+	unchanged := txn.NonePutSince(keys.Group(since.Group), since.Revision)
+	readFirst := clientv3.OpGet(string(puts[0].KeyBytes()))
+
+	response, err := s.Session.Txn.Commit(ctx, []clientv3.Cmp{unchanged}, rows, []clientv3.Op{readFirst})
+	if err != nil || response.Succeeded {
+		return err
+	}
+
+	// An earlier copy of the request may have been applied, and its response lost.
+	if record.WriteID(response.Record(0)) == writeID {
+		return nil
+	}
+
+	return txn.UnknownIf(response.Repeated, fmt.Errorf("%w: the group has changed", tenure.ErrCheckpointConflict))
+}
