@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 )
@@ -273,4 +274,31 @@ func (p *program) startStoppingGateway() <-chan time.Duration {
 	}()
 
 	return took
+}
+
+// A program lists its blobs in order to delete them, and so to read everything again.
+func TestListing_WarnsOnceIfItWouldHaveCheckpoints(t *testing.T) {
+	t.Parallel()
+	const list = "GET /tenure/c?restype=container&comp=list&prefix="
+
+	for _, prefix := range []string{"", "example", "example/orders/billing/", "example/orders/billing/check"} {
+		simulate(t, func(f *fleet) {
+			ann := f.start("ann", "net")
+
+			// These are listings of a checkpoint store, of a health check, and of a blob in the legacy layout.
+			ann.starts()
+			ann.send("GET /tenure?comp=list")
+			ann.send(list + "example/orders/billing/0")
+			f.requireNoWarnings()
+
+			for range 2 {
+				require.Equal(f, http.StatusOK, ann.send(list+prefix).status)
+				pass(time.Hour)
+			}
+
+			warnings := f.logs.FilterLevelExact(zap.WarnLevel).All()
+			require.Len(f, warnings, 1, prefix)
+			require.Contains(f, warnings[0].ContextMap()["remedy"], "tenure checkpoint reset")
+		})
+	}
 }
