@@ -53,7 +53,9 @@ prevents this by storing a start position at the first claim. It overrides the p
 the same one.
 
 --start latest applies only to a new group: partitions that are added later start at their first
-event, and so do those without a checkpoint in a group that began without the flag.
+event, and so do those without a checkpoint in a group that began without the flag. It asks the
+event hub, with the connection string or, if there is none, this machine's Azure identity. For a hub
+that it cannot read, or for another position, start the group with "tenure checkpoint reset --if-new".
 
 See docs/first-consumer.md to try it without Azure, and docs/blob-gateway.md for the details.`
 
@@ -181,7 +183,8 @@ func runServe(ctx context.Context, a *cli.App, f serveFlags) (err error) {
 
 	defer func() { err = errors.Join(err, store.Close(context.WithoutCancel(ctx))) }()
 
-	server := serve.New(store, serveOptions(a, &f, hubs, groups.New(store.Session())))
+	latest := newLatestStart(hubs, groups.New(store.Session()), a.Log)
+	server := serve.New(store, serveOptions(a, &f, hubs, latest))
 
 	probes.SetSource(status.Source{Metrics: store.Metrics(), Ready: func() error {
 		clients, err := server.Ready()
@@ -192,7 +195,11 @@ func runServe(ctx context.Context, a *cli.App, f serveFlags) (err error) {
 			return errors.New("the program has not used its checkpoint store yet")
 		}
 
-		return err
+		if err != nil {
+			return err
+		}
+
+		return latest.ready(ctx)
 	}})
 
 	if len(f.gateway.program) > 0 {
@@ -215,21 +222,22 @@ func serveHubs(a *cli.App, f *serveFlags) (*hubClients, error) {
 		return nil, err
 	}
 
-	if f.start == startLatest && hub.ConnectionString == "" {
-		return nil, problem.Misuse("--start latest needs the connection string of Event Hubs",
-			"Set EVENTHUB_CONNECTION_STRING, or give --connection-string-file.")
-	}
-
-	return &hubClients{from: hub, authFailures: &a.AuthFailures, log: a.Log}, nil
+	return &hubClients{
+		from: hub, authFailures: &a.AuthFailures, log: a.Log, clients: make(map[tenure.Group]openedHub),
+	}, nil
 }
 
 // serveOptions returns the server's options.
-func serveOptions(a *cli.App, f *serveFlags, hubs *hubClients, records *groups.Store) serve.Options {
+func serveOptions(a *cli.App, f *serveFlags, hubs *hubClients, latest *latestStart) serve.Options {
 	ids := f.ids()
 	options := serve.Options{
-		TTL: f.ttl, Hub: hubs.generation, Logger: a.Log.Named("serve"),
+		TTL: f.ttl, Logger: a.Log.Named("serve"),
+		Hub: func(ctx context.Context, group tenure.Group) string {
+			_, generation := hubs.describe(ctx, group)
+			return generation
+		},
 		Partitions: func(ctx context.Context, group tenure.Group) []string {
-			if ofHub := hubs.partitions(ctx, group); len(ofHub) > 0 {
+			if ofHub, _ := hubs.describe(ctx, group); len(ofHub) > 0 {
 				return ofHub
 			}
 
@@ -243,7 +251,7 @@ func serveOptions(a *cli.App, f *serveFlags, hubs *hubClients, records *groups.S
 			return record.BeforeFirst(), nil
 		}
 	case startLatest:
-		options.Start = latestStart{hubs: hubs, records: records}.position
+		options.Start = latest.position
 	}
 
 	return options

@@ -2,6 +2,7 @@ package consumercmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -20,74 +21,108 @@ const hubTimeout = 5 * time.Second
 // hubClients queries the event hubs of the groups that "tenure serve" serves. Its clients stay connected until the
 // process exits.
 type hubClients struct {
-	from         hubconn.Credentials // may have no connection string
+	from         hubconn.Credentials // without a connection string, the Azure identity
 	authFailures *authfail.Log
 	log          *zap.Logger
 
 	mu      sync.Mutex
-	clients map[tenure.Group]*hubconn.Client // by namespace and event hub; nil after an error, which is logged once
+	clients map[tenure.Group]openedHub // by namespace and event hub
 }
 
-// client returns the client for a group's event hub, or nil if the connection string does not cover that hub.
-func (h *hubClients) client(group tenure.Group) *hubconn.Client {
-	if h.from.ConnectionString == "" {
-		return nil
-	}
+// openedHub is a hub's client, or why the credentials do not cover that hub.
+type openedHub struct {
+	client *hubconn.Client
+	err    error
+}
 
+// client returns the client for a group's event hub, or an error if the credentials do not cover that hub.
+func (h *hubClients) client(group tenure.Group) (*hubconn.Client, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	hub := tenure.Group{Namespace: group.Namespace, Stream: group.Stream}
-	client, found := h.clients[hub]
+	opened, found := h.clients[hub]
 	if !found {
-		var err error
-		if client, err = h.from.Open(group, "", h.authFailures); err != nil {
+		opened.client, opened.err = h.open(group)
+		h.clients[hub] = opened
+	}
+
+	return opened.client, opened.err
+}
+
+func (h *hubClients) open(group tenure.Group) (*hubconn.Client, error) {
+	if h.from.ConnectionString != "" {
+		client, err := h.from.Open(group, "", h.authFailures)
+		if err != nil {
 			h.log.Warn("connection string is for another event hub, checkpoints will lack the hub's creation time",
 				zap.String("namespace", group.Namespace), zap.String("event_hub", group.Stream))
 		}
 
-		if h.clients == nil {
-			h.clients = make(map[tenure.Group]*hubconn.Client)
-		}
-
-		h.clients[hub] = client
+		return client, err
 	}
 
-	return client
+	// A rejected identity must not fail /healthz. Once the group has started we stop asking, so nothing would end that.
+	client, err := h.from.Open(group, "", nil)
+	if errors.Is(err, hubconn.ErrUntrustedHost) {
+		// The name comes from a request, so unlike with other commands, the operator cannot vouch for it.
+		return nil, fmt.Errorf("%s needs EVENTHUB_CONNECTION_STRING or --connection-string-file: %w",
+			group.Namespace, hubconn.ErrUntrustedHost)
+	}
+
+	return client, err
 }
 
-// partitions returns the partition IDs of a group's event hub, or nil if the hub does not respond.
-func (h *hubClients) partitions(ctx context.Context, group tenure.Group) []string {
-	client := h.client(group)
-	if client == nil {
-		return nil
+// readPartitions returns the partition IDs of a group's event hub, and refreshes its client's generation.
+func (h *hubClients) readPartitions(ctx context.Context, group tenure.Group) ([]string, error) {
+	client, err := h.client(group)
+	if err != nil {
+		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 
 	properties, err := client.HubProperties(ctx, time.Now())
+	return properties.PartitionIDs, err
+}
+
+// describe returns the partition IDs of a group's event hub, and its creation time, which distinguishes it from a
+// deleted hub of the same name. Both are empty if the hub does not respond.
+//
+// It does not use the Azure identity: the machine may have none, or not the program's, and running groups would wait.
+func (h *hubClients) describe(ctx context.Context, group tenure.Group) (ids []string, generation string) {
+	if h.from.ConnectionString == "" {
+		return nil, ""
+	}
+
+	client, err := h.client(group)
+	if err != nil {
+		return nil, ""
+	}
+
+	ids, err = h.readPartitions(ctx, group)
 	if err != nil {
 		h.log.Warn("reading the properties of an event hub failed (will retry)",
 			zap.String("event_hub", group.Stream), zap.Error(err))
+
+		return nil, ""
 	}
 
-	return properties.PartitionIDs
-}
-
-// generation returns the creation time of a group's event hub, which distinguishes it from a deleted hub of the same
-// name. If the hub does not respond, it returns "".
-func (h *hubClients) generation(ctx context.Context, group tenure.Group) string {
-	// The same query refreshes the generation.
-	if h.partitions(ctx, group) == nil {
-		return ""
-	}
-
-	return h.client(group).Generation()
+	return ids, client.Generation()
 }
 
 // latestPosition returns the position of a partition's last event.
-func latestPosition(ctx context.Context, client *hubconn.Client, id string) (tenure.Position, error) {
+func (h *hubClients) latestPosition(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
+	client, err := h.client(group)
+	if err != nil {
+		return tenure.Position{}, err
+	}
+
+	// The position needs the current generation.
+	if _, err := h.readPartitions(ctx, group); err != nil {
+		return tenure.Position{}, err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 
