@@ -61,8 +61,12 @@ func UnlessEnded(ctx context.Context, err error) error {
 	return err
 }
 
-// CloseStream closes a stream, and waits at most [LeaveLimit].
+// CloseStream closes a stream, which may be nil, and waits at most [LeaveLimit].
 func CloseStream(stream consume.Stream) {
+	if stream == nil {
+		return
+	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), LeaveLimit)
 	defer cancel()
 

@@ -25,6 +25,9 @@ import (
 // hubTimeout bounds a request to Event Hubs, including its retries. By default the SDK retries for minutes.
 const hubTimeout = 30 * time.Second
 
+// rejectionWait is how long Event Hubs gets to reject a link that has no event to receive.
+const rejectionWait = 5 * time.Second
+
 // HubHelp describes --source eventhubs.
 const HubHelp = `Event Hubs: --group names the event hub and its consumer group, such as
 'orders/$Default'. Set EVENTHUB_CONNECTION_STRING, or put the connection string into a file that
@@ -97,6 +100,60 @@ func (c *Client) Check(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// PartitionIDs returns the hub's partitions, of which there is at least one.
+func (c *Client) PartitionIDs(ctx context.Context) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
+	defer cancel()
+
+	properties, err := c.GetEventHubProperties(ctx, nil)
+	switch {
+	case err != nil:
+		return nil, c.explain(err)
+	case len(properties.PartitionIDs) == 0:
+		return nil, c.explain(errors.New("it reports no partitions"))
+	}
+
+	return properties.PartitionIDs, nil
+}
+
+// CheckConsumerGroup returns an error if the hub lacks the client's consumer group, or if a processor reads the
+// partition in it. Only a link can tell.
+func (c *Client) CheckConsumerGroup(ctx context.Context, partition string) error {
+	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
+	defer cancel()
+
+	properties, err := c.GetPartitionProperties(bounded, partition, nil)
+	if err != nil {
+		return c.explain(err)
+	}
+
+	// The SDK does not report that a link is open. If no event can arrive, we can only wait a while for a rejection.
+	if properties.IsEmpty {
+		bounded, cancel = context.WithTimeout(ctx, rejectionWait)
+		defer cancel()
+	}
+
+	_, err = c.receiveAt(bounded, partition, azeventhubs.StartPosition{Earliest: new(true)}, nil)
+	switch {
+	case err == nil, properties.IsEmpty && errors.Is(err, context.DeadlineExceeded):
+		return nil
+	case hubclient.IsMissing(err):
+		return c.noConsumerGroup("the group's name")
+	case hubclient.IsLinkOwned(err):
+		return c.inUse(partition, advice.Text("Check the group's name, or stop that program first."))
+	}
+
+	return c.explain(err)
+}
+
+// noConsumerGroup returns a [problem.Error] that advises to check a setting.
+func (c *Client) noConsumerGroup(setting string) error {
+	return &problem.Error{
+		Kind: problem.EventHubs, Do: advice.Text("Check " + setting + ", or create the consumer group."),
+		What: fmt.Sprintf("event hub %q has no consumer group %q", c.Group().Stream, c.Group().Name),
+	}
 }
 
 // outlast repeats a request until it succeeds, fails for good, or ctx is canceled.

@@ -143,10 +143,7 @@ func (c *Client) peekPartition(
 				"as --group "+c.Group().Stream+"/NAME.\n"+
 				"The Basic tier allows no second one. The other program was not disturbed."))
 		case hubclient.IsMissing(hubErr):
-			return &problem.Error{
-				Kind: problem.EventHubs, Do: advice.Text("Check --group, or create the consumer group."),
-				What: fmt.Sprintf("event hub %q has no consumer group %q", c.Group().Stream, c.Group().Name),
-			}
+			return c.noConsumerGroup("--group")
 		case from.Offset != nil && hubclient.IsStartRejected(hubErr, from):
 			return problem.Misuse(fmt.Sprintf("--from: partition %s has no offset %s", partition, *from.Offset),
 				"Each partition has its own offsets. Select one with --partition.")

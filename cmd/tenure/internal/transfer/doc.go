@@ -23,9 +23,8 @@
 //
 //	namespace/event hub/consumer group/checkpoint/partition
 //
-// The .NET, Java, JavaScript and Python clients write the name in lowercase. The Go and Rust clients and older Java
-// clients write it as configured. A similar blob, with "ownership" instead of "checkpoint", records the partition's
-// owner.
+// The .NET, Java, JavaScript and Python clients write the name in lowercase. The Go and Rust clients write it as
+// configured. A similar blob, with "ownership" instead of "checkpoint", records the partition's owner.
 //
 // The metadata keys are sequencenumber, a decimal number, and offset, a string (a number before Event Hubs had
 // geo-replication). Keys are case-insensitive: older Java clients write SequenceNumber and Offset, and HTTP does not

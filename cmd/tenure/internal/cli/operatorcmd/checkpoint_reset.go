@@ -35,6 +35,11 @@ position in --to:
   sequence:N,offset:TEXT
                 continue after the event that has both
 
+With --source eventhubs, the partitions are those of the event hub, even if no consumer has seen them.
+
+Only --if-new creates a group. It sets all partitions of the event hub in one transaction, and prints
+no records. If the group has started, it changes nothing and succeeds, so a deployment can repeat it.
+
 A worker that resumes at its offset would start over without one. So if a checkpoint has an offset,
 sequence:N alone needs --source or --no-offset, unless Go consumers or "tenure consume" are running.
 offset:TEXT alone removes the sequence number. docs/positions.md describes each kind of stream.
@@ -52,9 +57,9 @@ of the database. See docs/exactly-once.md.
 type resetFlags struct {
 	rewriteFlags
 
-	source         consume.Flags
-	all, reapply   bool
-	to, generation string
+	source              consume.Flags
+	all, ifNew, reapply bool
+	to, generation      string
 }
 
 const allUsage = "change all partitions of the group"
@@ -66,7 +71,9 @@ func checkpointResetCommand(a *cli.App) *cobra.Command {
 		Example: "  tenure checkpoint reset orders/billing 7 --to sequence:812 --dry-run\n" +
 			"  tenure checkpoint reset orders/billing --all --to earliest --force > undo.jsonl\n" +
 			"  tenure checkpoint reset ns.servicebus.windows.net/orders/billing --all --force \\\n" +
-			"    --source eventhubs --to 2026-05-01T12:00:00Z",
+			"    --source eventhubs --to 2026-05-01T12:00:00Z\n" +
+			"  tenure checkpoint reset ns.servicebus.windows.net/orders/audit --all --if-new \\\n" +
+			"    --source eventhubs --to latest",
 		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
 			to, err := f.target()
@@ -74,7 +81,11 @@ func checkpointResetCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 
-			return withGroup(command.Context(), a, args[0], func(s *groupScope) error { return s.reset(f, args[1:], to) })
+			if f.ifNew {
+				return startGroup(command.Context(), a, f, args[0], to)
+			}
+
+			return resetGroup(command.Context(), a, f, args, to)
 		},
 	}
 
@@ -82,6 +93,7 @@ func checkpointResetCommand(a *cli.App) *cobra.Command {
 	f.define(flags)
 	f.defineNoOffset(flags)
 	flags.BoolVar(&f.all, "all", false, allUsage)
+	flags.BoolVar(&f.ifNew, "if-new", false, "create an event hub's group at the position, or do nothing if it has started")
 	flags.StringVar(&f.to, "to", "",
 		"`position` after which to continue: earliest, latest, a time (RFC 3339), sequence:N or offset:TEXT")
 	flags.BoolVar(&f.reapply, "reapply", false,
@@ -116,48 +128,48 @@ func checkSelection(all bool, args []string) error {
 	return nil
 }
 
-// reset sets the checkpoints of partitions, or with --all of the stream's, to one position.
-func (s *groupScope) reset(f resetFlags, ids []string, to consume.Target) error {
-	snapshot := s.mirror.Snapshot()
-	if err := checkKnown(snapshot, "partition", ids...); err != nil {
-		return err
+// resetGroup resets the group and the partitions that args name.
+func resetGroup(ctx context.Context, a *cli.App, f resetFlags, args []string, to consume.Target) error {
+	reset := func(s *groupScope) error { return s.reset(f, args[1:], to) }
+	if !f.source.IsHub() {
+		return withGroup(ctx, a, args[0], reset)
 	}
 
-	if f.all {
-		ids = streamPartitions(snapshot)
-		s.noteOmitted(snapshot, ids)
-	}
+	// The hub knows the partitions, so we could create the group. But then a deployment that lacks --if-new would work at
+	// first, and skip events when it runs again. A group that has only a control does not count either.
+	return withAnyGroup(ctx, a, args[0], func(s *groupScope) error {
+		return s.find(func(s *groupScope) error {
+			if s.mirror.Snapshot().IsEmpty() {
+				return s.notStarted(nil)
+			}
 
-	if record.IsHub(s.group) && to.Position == tenure.Earliest() {
-		to.Position = record.BeforeFirst()
-	}
-
-	if err := f.checkSource(s.group, to); err != nil {
-		return err
-	}
-
-	targets := lists.Map(ids, func(id string) (t target) {
-		t.Checkpoint = tenure.Checkpoint{Group: s.group, PartitionID: id, Position: to.Position}
-		return t
+			return reset(s)
+		}, s.notStarted)
 	})
+}
 
-	err := s.resolve(f.rewriteFlags, &f.source, targets,
-		func(ctx context.Context, stream consume.Stream, c tenure.Checkpoint) (tenure.Checkpoint, error) {
-			return locate(ctx, stream, c, to.Time)
-		})
+// reset sets the checkpoints of the named partitions, or with --all of the stream's, to one position.
+func (s *groupScope) reset(f resetFlags, named []string, to consume.Target) error {
+	stream, err := s.openStream(&f.source, s.displaced(f.rewriteFlags))
+	if err != nil {
+		return err
+	}
+	defer cli.CloseStream(stream)
+
+	ids, err := s.selectPartitions(stream, named)
+	if err != nil {
+		return err
+	}
+
+	targets, err := s.locateAll(f, stream, ids, to)
 	if err != nil {
 		return err
 	}
 
 	// The group may have changed while the stream was being read, so compare against a fresh snapshot.
 	since := s.mirror.Snapshot()
-	for i, t := range targets {
-		c, err := f.checkpointFor(since, t)
-		if err != nil {
-			return err
-		}
-
-		targets[i].PartitionRecords = since.RecordsAfter(c)
+	if err := f.setRecords(since, targets); err != nil {
+		return err
 	}
 
 	r := rewrite{rewriteFlags: f.rewriteFlags, since: since, targets: targets, supplyOffset: f.supplyOffset}
@@ -168,6 +180,63 @@ func (s *groupScope) reset(f resetFlags, ids []string, to consume.Target) error 
 	}
 
 	return s.rewrite(r)
+}
+
+// selectPartitions checks the named partitions, or returns those of --all if there are none. It asks the stream if that
+// is an event hub, because etcd knows only the partitions that a consumer has seen.
+func (s *groupScope) selectPartitions(stream consume.Stream, named []string) ([]string, error) {
+	snapshot := s.mirror.Snapshot()
+	all := streamPartitions(snapshot)
+
+	if hub, isHub := stream.(*consume.Client); isHub {
+		var err error
+		if all, err = hub.PartitionIDs(s.ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	if len(named) == 0 {
+		s.noteOmitted(snapshot, all)
+		return all, nil
+	}
+
+	others := lists.Filter(named, func(id string) bool { return !slices.Contains(all, id) })
+	return named, checkKnown(snapshot, "partition", others...)
+}
+
+// locateAll returns targets that have the position of --to in each partition. The stream may be nil.
+func (s *groupScope) locateAll(f resetFlags, stream consume.Stream, ids []string, to consume.Target) ([]target, error) {
+	if record.IsHub(s.group) && to.Position == tenure.Earliest() {
+		to.Position = record.BeforeFirst()
+	}
+
+	if err := f.checkSource(s.group, to); err != nil {
+		return nil, err
+	}
+
+	targets := lists.Map(ids, func(id string) (t target) {
+		t.Checkpoint = tenure.Checkpoint{Group: s.group, PartitionID: id, Position: to.Position}
+		return t
+	})
+
+	return targets, s.resolve(f.rewriteFlags, stream, targets,
+		func(ctx context.Context, c tenure.Checkpoint) (tenure.Checkpoint, error) {
+			return locate(ctx, stream, c, to.Time)
+		})
+}
+
+// setRecords gives targets, which have only their positions, all of their records.
+func (f *resetFlags) setRecords(since *groups.Snapshot, targets []target) error {
+	for i, t := range targets {
+		c, err := f.checkpointFor(since, t)
+		if err != nil {
+			return err
+		}
+
+		targets[i].PartitionRecords = since.RecordsAfter(c)
+	}
+
+	return nil
 }
 
 // checkSource returns an error if a position needs --source, and that is missing.
@@ -282,27 +351,28 @@ func (f *rewriteFlags) resetWithOffset(c tenure.Checkpoint) []string {
 	return arguments
 }
 
+// displaced returns the owners whose readers the command may disconnect to find a position.
+func (s *groupScope) displaced(f rewriteFlags) map[string]tenure.Ownership {
+	if !f.force || f.dryRun {
+		return nil
+	}
+
+	return ownedByMembers(s.mirror.Snapshot())
+}
+
 // resolve completes the positions of targets with a function that reads the stream, if there is a --source. It warns
 // about Event Hubs checkpoints that still lack an offset.
 func (s *groupScope) resolve(
-	f rewriteFlags, source *consume.Flags, targets []target,
-	complete func(context.Context, consume.Stream, tenure.Checkpoint) (tenure.Checkpoint, error),
+	f rewriteFlags, stream consume.Stream, targets []target,
+	complete func(context.Context, tenure.Checkpoint) (tenure.Checkpoint, error),
 ) error {
-	// These are the owners whose readers the command may disconnect to find a position.
-	var owners map[string]tenure.Ownership
-	if f.force && !f.dryRun {
-		owners = ownedByMembers(s.mirror.Snapshot())
-	}
-
-	stream, err := s.openStream(source, owners)
+	var err error
 	remedy := "--source eventhubs"
 	if stream != nil {
-		defer cli.CloseStream(stream)
-
 		remedy = "set them to the position of an event that the event hub still retains"
 		err = eachPartition(s.ctx, idsOf(targets), func(ctx context.Context, i int, _ string) (err error) {
 			t := &targets[i]
-			t.Checkpoint, err = complete(ctx, stream, t.Checkpoint)
+			t.Checkpoint, err = complete(ctx, t.Checkpoint)
 
 			// A dry run disconnects no reader, so it goes on without the position.
 			if t.unresolved = f.dryRun && errors.Is(err, consume.ErrLinkOwned); t.unresolved {

@@ -381,10 +381,7 @@ func (s *groupScope) writeOnce(r rewrite, progress func([]groups.PartitionRecord
 
 // deriveAgain updates a rewrite from a new snapshot, and prints the records that have changed.
 func (s *groupScope) deriveAgain(r *rewrite) error {
-	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
-	defer cancel()
-
-	now, err := s.store.Read(bounded, s.group)
+	now, err := s.read()
 	if err != nil {
 		return err
 	}

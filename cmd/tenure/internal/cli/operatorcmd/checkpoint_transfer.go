@@ -578,8 +578,14 @@ func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) 
 		targets[i] = f.importedAs(snapshot, t, areBlobs)
 	}
 
-	err := s.resolve(f.rewriteFlags, &f.source, targets,
-		func(ctx context.Context, stream consume.Stream, c tenure.Checkpoint) (tenure.Checkpoint, error) {
+	stream, err := s.openStream(&f.source, s.displaced(f.rewriteFlags))
+	if err != nil {
+		return err
+	}
+	defer cli.CloseStream(stream)
+
+	err = s.resolve(f.rewriteFlags, stream, targets,
+		func(ctx context.Context, c tenure.Checkpoint) (tenure.Checkpoint, error) {
 			if c.Position.IsZero() {
 				return c, nil
 			}
@@ -708,8 +714,13 @@ func readBlobs(ctx context.Context, a *cli.App, address string, group tenure.Gro
 	}
 
 	if len(found.Legacy) > 0 {
+		remedy := "tenure checkpoint reset GROUP PARTITION... --source eventhubs --to POSITION, after the import"
+		if len(found.Checkpoints) == 0 {
+			remedy = "tenure checkpoint reset GROUP --all --if-new --source eventhubs --to TIME, instead of the import"
+		}
+
 		a.Log.Warn("partitions have only checkpoints of retired clients, which are not imported",
-			zap.Strings("partition_ids", found.Legacy), zap.String("remedy", "tenure checkpoint reset"))
+			zap.Strings("partition_ids", found.Legacy), zap.String("remedy", remedy))
 	}
 
 	switch {

@@ -168,6 +168,14 @@ func (s *groupScope) refresh() error {
 	return nil
 }
 
+// read returns a current snapshot of the group. The mirror's may be older.
+func (s *groupScope) read() (*groups.Snapshot, error) {
+	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
+	defer cancel()
+
+	return s.store.Read(bounded, s.group)
+}
+
 // isShortFor reports whether text is a group's name without its namespace.
 func isShortFor(text string, group tenure.Group) bool {
 	if strings.Count(text, "/") != 1 {

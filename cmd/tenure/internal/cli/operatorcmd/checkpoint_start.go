@@ -1,0 +1,138 @@
+package operatorcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// This file is "tenure checkpoint reset --if-new". A deployment repeats that command, perhaps in all of its pods
+// concurrently, so it writes all checkpoints or none, and only to a group that has not started. See decision 118.
+
+// startGroup gives the named group its start position, if it is new.
+func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to consume.Target) error {
+	group, err := readGroup(name)
+	if err != nil {
+		return err
+	}
+
+	var p cli.Problems
+	p.Wantf(f.all, "--if-new needs --all, because the group has started once any partition has a checkpoint")
+	p.Wantf(f.source.IsHub(), "--if-new needs --source eventhubs, to ask the event hub for its partitions")
+	p.Wantf(record.IsHub(group), "--if-new needs the group's full name, NAMESPACE/HUB/GROUP, not %q", name)
+	p.Wantf(!f.force && !f.reapply && f.generation == "",
+		"--if-new cannot be combined with --force, --reapply or --generation, which are for a group that has started")
+	if err := p.Err(); err != nil {
+		return err
+	}
+
+	return withAnyGroup(ctx, a, name, func(s *groupScope) error { return s.startIfNew(f, to) })
+}
+
+func (s *groupScope) startIfNew(f resetFlags, to consume.Target) error {
+	// A repeated deployment must not depend on the event hub.
+	if now := s.mirror.Snapshot(); !now.IsNew() {
+		s.noteStarted(now)
+		return nil
+	}
+
+	err := s.start(f, to)
+	if err == nil || errors.Is(err, tenure.ErrOutcomeUnknown) {
+		return err
+	}
+
+	// If another run was faster, etcd rejects our transaction. Or its fleet is reading by now, and the hub rejects our
+	// link. Either way, the group has what the operator has asked for.
+	if now, readErr := s.read(); readErr == nil && !now.IsNew() {
+		s.noteStarted(now)
+		return nil
+	}
+
+	return err
+}
+
+func (s *groupScope) noteStarted(now *groups.Snapshot) {
+	s.Notef("nothing was changed: %v is not new, and %s a checkpoint", s.group,
+		screen.Count(len(now.Checkpoints), "partition has", "partitions have"))
+}
+
+// start reads the positions from the event hub, and stores them.
+func (s *groupScope) start(f resetFlags, to consume.Target) error {
+	// Read in the group's own consumer group, and disconnect no reader.
+	stream, err := s.openStream(&f.source, map[string]tenure.Ownership{})
+	if err != nil {
+		return err
+	}
+	defer cli.CloseStream(stream)
+
+	hub := stream.(*consume.Client) //nolint:forcetypeassert // startGroup has checked --source.
+	ids, err := hub.PartitionIDs(s.ctx)
+	if err != nil {
+		return err
+	}
+
+	// With a mistyped consumer group, the real one would stay without its start. And if an old fleet is still reading, a
+	// position from before it stops may repeat or skip events.
+	if err := hub.CheckConsumerGroup(s.ctx, ids[0]); err != nil {
+		return err
+	}
+
+	targets, err := s.locateAll(f, stream, ids, to)
+	if err != nil {
+		return err
+	}
+
+	return s.storeStart(f, targets)
+}
+
+// storeStart stores the first checkpoints, or prints them for --dry-run.
+func (s *groupScope) storeStart(f resetFlags, targets []target) error {
+	since, err := s.read()
+	if err != nil {
+		return err
+	}
+
+	if err := f.setRecords(since, targets); err != nil {
+		return err
+	}
+
+	if f.dryRun && since.IsNew() {
+		return s.rewrite(rewrite{rewriteFlags: f.rewriteFlags, since: since, targets: targets})
+	}
+
+	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
+	defer cancel()
+
+	records := lists.Map(targets, func(t target) groups.PartitionRecords { return t.PartitionRecords })
+	switch err := s.store.Start(bounded, since, records); {
+	case errors.Is(err, groups.ErrOwned):
+		return explainRewrite(err, true)
+	case errors.Is(err, tenure.ErrCheckpointConflict):
+		return &problem.Error{What: "a client has written to the group while the command was running", Err: err,
+			Do: advice.Text("Run the command again. If that keeps failing, stop the group's clients first.")}
+	case err != nil:
+		return fmt.Errorf("store the checkpoints: %w", err)
+	}
+
+	s.Notef("%v was new: %s set", s.group, screen.Count(len(targets), "checkpoint", "checkpoints"))
+	return nil
+}
+
+// notStarted returns the error of a reset without --if-new, whose group is not among the ones that have started.
+func (s *groupScope) notStarted(all []*groups.Snapshot) error {
+	started := lists.Filter(all, func(found *groups.Snapshot) bool { return !found.IsEmpty() })
+	do := advice.Text("To give a new group its start position, name it as NAMESPACE/HUB/GROUP, and use --all --if-new.")
+
+	return inspect.Unknown("group", s.group.String(), "that has started under "+s.Etcd.Prefix, groupNames(started), do)
+}
