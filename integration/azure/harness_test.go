@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -57,6 +58,8 @@ type fixture struct {
 	prefix string   // in the shared etcd
 	group  string   // the full name
 	env    []string // the credentials of commands
+	caFile string   // the certificates that commands trust
+	hosts  string   // the file that commands see as /etc/hosts, or empty
 
 	mu      sync.Mutex
 	handled map[string][]int64 // sequence numbers, by partition
@@ -69,6 +72,7 @@ func newFixture(t *testing.T, options hubsim.Options) *fixture {
 	f.hub = hubsim.Start(t, options)
 	f.network = faultproxy.New(t, f.hub.Address())
 	f.front = hubsim.NewFront(t, f.network.Addr())
+	f.caFile = f.front.CAFile
 	f.group = f.front.Host + "/orders/billing"
 	f.useConnectionString(f.front.ConnectionString())
 
@@ -77,6 +81,34 @@ func newFixture(t *testing.T, options hubsim.Options) *fixture {
 
 func (f *fixture) useConnectionString(text string) {
 	f.env = []string{"EVENTHUB_CONNECTION_STRING=" + text}
+}
+
+// useAzureNames moves the groups of this fixture and of others into Azure's domain, which is the only one that the
+// monitor and the gateway send tokens to. They then share a prefix, and their commands get their own /etc/hosts.
+func (f *fixture) useAzureNames(others ...*fixture) {
+	f.t.Helper()
+
+	// Containers often forbid user namespaces.
+	testkit.SkipUnlessRuns(f.t, "unshare", "--map-root-user", "--mount", "mount", "--bind", os.DevNull, "/etc/hosts")
+
+	dir := f.t.TempDir()
+	var hosts, certificates []byte
+
+	for _, each := range append(others, f) {
+		certificate, err := os.ReadFile(each.front.CAFile)
+		require.NoError(f.t, err)
+
+		certificates = append(certificates, certificate...)
+		hosts = fmt.Appendln(hosts, each.front.Host, each.front.AzureName)
+
+		each.prefix = f.prefix
+		each.group = each.front.AzureName + "/orders/billing"
+		each.hosts = filepath.Join(dir, "hosts")
+		each.caFile = filepath.Join(dir, "ca.pem")
+	}
+
+	require.NoError(f.t, os.WriteFile(f.hosts, hosts, 0o600))
+	require.NoError(f.t, os.WriteFile(f.caFile, certificates, 0o600))
 }
 
 // await polls a condition on the test's goroutine, as the hub's methods require.
@@ -311,7 +343,7 @@ func (f *fixture) startProgram(path string, arguments ...string) *process {
 	command.Stdout = &p.stdout
 	command.Stderr = &p.stderr
 	command.Env = append([]string{
-		"TENURE_ENDPOINTS=" + etcdtest.Shared()[0], "TENURE_PREFIX=" + f.prefix, "SSL_CERT_FILE=" + f.front.CAFile,
+		"TENURE_ENDPOINTS=" + etcdtest.Shared()[0], "TENURE_PREFIX=" + f.prefix, "SSL_CERT_FILE=" + f.caFile,
 	}, f.env...)
 	require.NoError(f.t, command.Start())
 
@@ -327,7 +359,14 @@ func (f *fixture) startProgram(path string, arguments ...string) *process {
 // start starts the tenure command.
 func (f *fixture) start(arguments ...string) *process {
 	f.t.Helper()
-	return f.startProgram(tenurebin.Path(f.t), arguments...)
+
+	if f.hosts == "" {
+		return f.startProgram(tenurebin.Path(f.t), arguments...)
+	}
+
+	return f.startProgram("unshare", slices.Concat([]string{
+		"--map-root-user", "--mount", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, f.hosts, tenurebin.Path(f.t),
+	}, arguments)...)
 }
 
 // lines waits until the process has succeeded, and returns its output.
@@ -338,6 +377,15 @@ func (p *process) lines() []string {
 	require.Zero(p.t, status, p.stderr.String())
 
 	return slices.Collect(strings.Lines(p.stdout.String()))
+}
+
+// requireExit waits until the process has exited with a status, and has written a text to standard error.
+func (p *process) requireExit(status int, text string) {
+	p.t.Helper()
+
+	got := p.wait()
+	require.Equal(p.t, status, got, p.stderr.String())
+	require.Contains(p.t, p.stderr.String(), text)
 }
 
 // run runs the tenure command, which must succeed, and returns its output.

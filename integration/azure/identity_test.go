@@ -6,16 +6,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/integration/internal/tenurebin"
-	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -78,27 +74,17 @@ func TestIdentity_TokenExpiresDuringOutage(t *testing.T) {
 	f.requireOnceInOrder()
 }
 
-// The monitor sends tokens only to Azure's domains, so it gets its own /etc/hosts.
 func TestIdentity_MonitorReadsLag(t *testing.T) {
 	t.Parallel()
-
-	// Containers often forbid user namespaces.
-	testkit.SkipUnlessRuns(t, "unshare", "--map-root-user", "--mount", "mount", "--bind", os.DevNull, "/etc/hosts")
-
 	f := newFixture(t, hubsim.Options{Events: 40})
 	f.env = hubsim.ManagedIdentity(t).Env
-	f.env = append(f.env, "PATH="+os.Getenv("PATH"))
-
-	hosts := filepath.Join(t.TempDir(), "hosts")
-	require.NoError(t, os.WriteFile(hosts, []byte(f.front.Host+" "+hubsim.AzureAlias+"\n"), 0o600))
+	f.useAzureNames()
 
 	address := etcdtest.FreeAddress(t)
-	monitor := f.startProgram("unshare", "--map-root-user", "--mount",
-		"sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts,
-		tenurebin.Path(t), "monitor", "--azure-identity", "--metrics-addr", address)
+	monitor := f.start("monitor", "--azure-identity", "--metrics-addr", address)
 
 	// A group that has not started yet needs a replica for every 20 events.
-	url := "http://" + address + "/replicas?lagPerReplica=20&group=" + hubsim.AzureAlias + "/orders/billing"
+	url := "http://" + address + "/replicas?lagPerReplica=20&group=" + f.group
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	require.NoError(t, err)
 

@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -52,6 +53,9 @@ type Front struct {
 	// Host is the front's IP address, and so the name of the namespace.
 	Host string
 
+	// AzureName is like [AzureAlias], but differs for each front.
+	AzureName string
+
 	// CAFile is the path of the front's certificate, for SSL_CERT_FILE.
 	CAFile string
 
@@ -81,6 +85,7 @@ func NewFront(tb testing.TB, target string) *Front {
 	listener, ip := listenOnOwnAddress(tb)
 
 	f := &Front{Host: ip.String(), tb: tb, target: target, ctx: ctx}
+	f.AzureName = strings.ReplaceAll("at."+f.Host, ".", "-") + "-" + AzureAlias
 	tb.Cleanup(func() {
 		cancel()
 		_ = listener.Close()
@@ -138,7 +143,7 @@ func (f *Front) createCertificate(ip net.IP) {
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		IPAddresses:           []net.IP{ip},
-		DNSNames:              []string{Alias, AzureAlias},
+		DNSNames:              []string{Alias, AzureAlias, f.AzureName},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	require.NoError(f.tb, err)

@@ -1,0 +1,293 @@
+//go:build integration
+
+package azure_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+)
+
+const startLatest = "--start=latest"
+
+// newOldHub returns a hub whose four partitions have the events 0 to 9.
+func newOldHub(t *testing.T) *fixture {
+	t.Helper()
+	return newFixture(t, hubsim.Options{Partitions: 4, Events: 40, Groups: []string{"billing"}})
+}
+
+// noIdentity returns the variables of a machine whose Azure identity does not work.
+func noIdentity() []string { return []string{"AZURE_TOKEN_CREDENTIALS=EnvironmentCredential"} }
+
+func TestStartLatest_IdentityStartsTwoHubs(t *testing.T) {
+	t.Parallel()
+	a := newOldHub(t)
+	b := newOldHub(t)
+	a.useAzureNames(b)
+	a.env = hubsim.ManagedIdentity(t).Env
+
+	g := a.startGateway(startLatest)
+	g.requireStart(a, "0", 9)
+	g.requireStart(b, "3", 9)
+
+	// An added partition starts at its first event, and an original one still at its latest.
+	a.hub.Grow(5)
+	a.hub.Append("4", 7)
+	g.requireStart(a, "4", -1)
+
+	// Azure closes idle connections. A claim may fail because of that, and is repeated in the next round.
+	a.hub.DropConnections()
+	a.await("the claim succeeds", func() bool { return g.claim(a, "1") })
+	a.requireCheckpoints(9, 9, -1)
+	require.Empty(t, g.whyUnready())
+}
+
+func TestStartLatest_HubWithoutCredentialFailsProbe(t *testing.T) {
+	t.Parallel()
+	a := newOldHub(t)
+	b := newOldHub(t)
+	b.prefix = a.prefix
+
+	// The gateway has only the first hub's connection string.
+	g := a.startGateway(startLatest)
+	g.requireStart(a, "0", 9)
+	require.False(t, g.claim(b, "0"))
+
+	g.followAdvice(b)
+
+	// The second hub's group skips nothing from then on.
+	b.hub.Grow(5)
+	b.hub.Append("", 50)
+	g.requireStart(b, "0", 9)
+	g.requireStart(b, "4", -1)
+}
+
+func TestStartLatest_OnlyNewGroupNeedsIdentity(t *testing.T) {
+	t.Parallel()
+	imported := newOldHub(t)
+	fresh := newOldHub(t)
+	imported.useAzureNames(fresh)
+
+	imported.env = hubsim.ManagedIdentity(t).Env
+	imported.importFirstPartition()
+	connections := imported.front.Connections()
+
+	imported.env = noIdentity()
+	g := imported.startGateway(startLatest)
+	g.requireStart(imported, "0", 5)
+	g.requireStart(imported, "1", -1)
+	require.Equal(t, connections, imported.front.Connections())
+	require.Empty(t, g.whyUnready())
+
+	require.False(t, g.claim(fresh, "0"))
+	require.Contains(t, g.whyUnready(), "--start latest cannot read "+fresh.front.AzureName)
+}
+
+func TestStartLatest_ListedPartitionWithoutCredentialFailsProbe(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	good := f.startGateway(startLatest)
+	good.requireStart(f, "0", 9)
+
+	f.env = noIdentity()
+	bad := f.startGateway(startLatest)
+	require.False(t, bad.claim(f, "1"))
+	require.NotEmpty(t, bad.whyUnready())
+
+	// Another gateway starts the partition.
+	good.requireStart(f, "1", 9)
+	f.await("the gateway is ready", func() bool { return bad.whyUnready() == "" })
+
+	// The operator starts the next one.
+	require.False(t, bad.claim(f, "2"))
+	f.useConnectionString(f.front.ConnectionString())
+	bad.followAdvice(f)
+	bad.requireStart(f, "2", 9)
+}
+
+func TestStartLatest_SendsNoTokenOutsideAzure(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	identity := hubsim.ManagedIdentity(t)
+	f.env = identity.Env
+
+	g := f.startGateway(startLatest)
+	require.False(t, g.claim(f, "0"))
+
+	require.Zero(t, identity.Requests())
+	require.Zero(t, f.front.Connections())
+	f.await("the log has the remedy", func() bool {
+		return strings.Contains(g.stderr.String(), "needs EVENTHUB_CONNECTION_STRING")
+	})
+}
+
+func TestReset_ReachesPartitionsThatImportLacks(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.importFirstPartition()
+
+	// The guide sets partitions 1 and 3 to a time before all events.
+	f.run(f.printedCommand("migration.md", "tenure checkpoint reset $GROUP")...)
+	f.startReset(f.group+" 4 --to latest").requireExit(exitUsage, `there is no partition "4"`)
+	f.startIfNew("latest").requireExit(0, "is not new, and 3 partitions have a checkpoint")
+	f.requireCheckpoints(5, -1, -1)
+
+	f.resetAll("latest")
+	f.requireCheckpoints(9, 9, 9, 9)
+}
+
+// A deployment that lacks --if-new must fail at its first run, because its second would skip events.
+func TestReset_CreatesNoGroup(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.startReset(f.group+" --all --to latest").requireExit(exitUsage, "--if-new")
+
+	// A control does not start a group.
+	f.run("group", "stuck-after", f.group, "2h")
+	f.startReset(f.group+" --all --to latest").requireExit(exitUsage, "--if-new")
+	f.startReset("orders/billing --all --to latest").requireExit(exitUsage, "--if-new")
+
+	f.startIfNew("latest").requireExit(0, "was new: 4 checkpoints set")
+}
+
+func TestResetIfNew_RerunSkipsNothing(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.env = hubsim.ManagedIdentity(t).Env
+
+	deploy := f.printedCommand("migration.md", "tenure checkpoint reset example.servicebus.windows.net/orders/rehearsal")
+	f.run(deploy...)
+	connections := f.front.Connections()
+
+	// The hub grows and gets a backlog while no client runs.
+	f.hub.Grow(5)
+	f.hub.Append("", 50)
+	f.start(deploy...).requireExit(0, "nothing was changed: "+f.group+" is not new, and 4 partitions have a checkpoint")
+
+	// The next deployment meets a running fleet.
+	g := f.startGateway(startLatest)
+	g.requireStart(f, "0", 9)
+	g.requireStart(f, "4", -1)
+	f.run(deploy...)
+
+	f.requireCheckpoints(9, 9, 9, 9, -1)
+	require.Equal(t, connections, f.front.Connections())
+}
+
+func TestResetIfNew_StartsAtTime(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+
+	// Another application reads $Default, in which other commands look positions up.
+	f.join(program{group: "$Default"}).awaitHandled(40)
+
+	deploy := f.printedCommand("blob-gateway.md", "tenure checkpoint reset example")
+	deploy[len(deploy)-1] = time.Now().Format(time.RFC3339Nano)
+
+	f.hub.Append("", 20)
+	f.run(deploy...)
+	f.requireCheckpoints(9, 9, 9, 9)
+
+	// If etcd loses the group, a fixed time skips nothing.
+	f.run("group", "delete", f.group)
+	f.hub.Append("", 20)
+	f.run(deploy...)
+	require.Len(t, f.consumeToEnd(), 40)
+}
+
+func TestResetIfNew_EmptyAndExpiredPartitionsCanBeClaimed(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, hubsim.Options{})
+	f.hub.Append("1", 5)
+	f.hub.Expire("1", 5)
+	f.startIfNew("latest").lines()
+
+	g := f.startGateway()
+	g.requireStart(f, "0", -1)
+	g.requireStart(f, "1", 4)
+}
+
+func TestResetIfNew_MistakesAndDryRunCreateNothing(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	const flags = " --all --if-new --to latest"
+
+	f.startReset(f.group+"g"+flags).requireExit(exitHub, `no consumer group "billingg"`)
+	f.startReset(f.front.Host+"/order/billing"+flags).requireExit(exitHub, `no event hub "order"`)
+	f.startReset("x"+f.group+flags).requireExit(exitUsage, "the connection string is for")
+	f.startReset("orders/billing"+flags).requireExit(exitUsage, "full name")
+	f.startReset(f.group+" 0 --if-new --to latest").requireExit(exitUsage, "needs --all")
+	f.startIfNew("latest --force").requireExit(exitUsage, "cannot be combined")
+	f.startIfNew("sequence:99").requireExit(exitUsage, "beyond the end")
+	require.Len(t, f.startIfNew("latest --dry-run").lines(), 1+4)
+
+	stored, err := etcdtest.NewClient(t, etcdtest.Shared()).Get(t.Context(), f.prefix+"/", clientv3.WithPrefix())
+	require.NoError(t, err)
+	require.Empty(t, stored.Kvs)
+}
+
+func TestResetIfNew_RefusesWhileOldFleetReads(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.join(program{}).awaitHandled(40)
+
+	// The old fleet has its checkpoints elsewhere.
+	f.prefix += "-new"
+	f.startIfNew("latest").requireExit(exitHub, "stop that program first")
+}
+
+// The client has started at its own position, and would continue from there.
+func TestResetIfNew_RefusesWhileClientOwnsPartition(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+
+	require.True(t, f.startGateway().claim(f, "2"))
+	f.startIfNew("latest").requireExit(exitFailure, "nothing was changed")
+}
+
+func TestResetIfNew_SlowRunKeepsFasterOnesStart(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+
+	// The slow run has found the group new, and waits for the hub.
+	f.network.Cut()
+	slow := f.startIfNew("latest")
+	f.await("the slow run connects", func() bool { return f.front.Connections() > 0 })
+
+	// A fleet starts the group meanwhile, on only one partition.
+	f.env = nil
+	f.startGateway("--start=earliest").requireStart(f, "2", -1)
+
+	f.network.Heal(faultproxy.DeliverHeld)
+	slow.requireExit(0, "is not new, and 1 partition has a checkpoint")
+	f.requireCheckpoints(-1)
+}
+
+// Each pod of a deployment runs the command.
+func TestResetIfNew_ConcurrentRunsAllSucceed(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, hubsim.Options{Partitions: 200, Events: 2000})
+
+	runs := make([]*process, 6)
+	for i := range runs {
+		runs[i] = f.startIfNew("latest")
+	}
+
+	var logs strings.Builder
+	for _, run := range runs {
+		require.Empty(t, run.lines())
+		logs.WriteString(run.stderr.String())
+	}
+
+	require.Equal(t, 1, strings.Count(logs.String(), "200 checkpoints set"))
+	require.Equal(t, 5, strings.Count(logs.String(), "200 partitions have a checkpoint"))
+	f.requireCheckpoints(slices.Repeat([]int64{9}, 200)...)
+}
