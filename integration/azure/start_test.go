@@ -140,7 +140,7 @@ func TestReset_ReachesPartitionsThatImportLacks(t *testing.T) {
 	f.startIfNew("latest").requireExit(0, "is not new, and 3 partitions have a checkpoint")
 	f.requireCheckpoints(5, -1, -1)
 
-	f.resetAll("latest")
+	f.startReset(f.group+" --all --to 2999-01-01T00:00:00Z").requireExit(0, "has the same effect as latest")
 	f.requireCheckpoints(9, 9, 9, 9)
 }
 
@@ -226,6 +226,7 @@ func TestResetIfNew_MistakesAndDryRunCreateNothing(t *testing.T) {
 	f.startReset("orders/billing"+flags).requireExit(exitUsage, "full name")
 	f.startReset(f.group+" 0 --if-new --to latest").requireExit(exitUsage, "needs --all")
 	f.startIfNew("latest --force").requireExit(exitUsage, "cannot be combined")
+	f.startIfNew(time.Now().Add(time.Hour).Format(time.RFC3339)).requireExit(exitUsage, "is in the future")
 	f.startIfNew("sequence:99").requireExit(exitUsage, "beyond the end")
 	require.Len(t, f.startIfNew("latest --dry-run").lines(), 1+4)
 

@@ -109,7 +109,7 @@ func (c *Client) receiveOne(
 
 	switch {
 	case hubclient.IsLinkOwned(err):
-		do := "Stop that program, or pause the partition first."
+		do := "Stop that program, or pause the partition first. An Event Hubs SDK client ignores pauses."
 		if c.owners == nil {
 			do += " To disconnect the members of this group for a second, add --force."
 		}

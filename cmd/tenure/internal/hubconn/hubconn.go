@@ -130,7 +130,7 @@ func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.C
 		}
 	case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
 		return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
-			"Write it in full, such as NAME.servicebus.windows.net.")
+			"Write it in full, such as NAME.servicebus.windows.net, or set EVENTHUB_CONNECTION_STRING.")
 	}
 
 	credential, err := azidentity.NewDefaultAzureCredential(nil)

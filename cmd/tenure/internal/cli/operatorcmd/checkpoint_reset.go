@@ -150,6 +150,10 @@ func resetGroup(ctx context.Context, a *cli.App, f resetFlags, args []string, to
 
 // reset sets the checkpoints of the named partitions, or with --all of the stream's, to one position.
 func (s *groupScope) reset(f resetFlags, named []string, to consume.Target) error {
+	if isInFuture(to) {
+		s.Notef("--to %s is in the future, and has the same effect as latest", f.to)
+	}
+
 	stream, err := s.openStream(&f.source, s.displaced(f.rewriteFlags))
 	if err != nil {
 		return err
@@ -181,6 +185,10 @@ func (s *groupScope) reset(f resetFlags, named []string, to consume.Target) erro
 
 	return s.rewrite(r)
 }
+
+// isInFuture reports whether a target is a time to come, as a local time with a Z can be. The minute allows for a time
+// from another machine's clock.
+func isInFuture(to consume.Target) bool { return time.Until(to.Time) > time.Minute }
 
 // selectPartitions checks the named partitions, or returns those of --all if there are none. It asks the stream if that
 // is an event hub, because etcd knows only the partitions that a consumer has seen.

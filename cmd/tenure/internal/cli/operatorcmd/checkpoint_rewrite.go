@@ -256,7 +256,8 @@ func explainRewrite(err error, onlyClients bool) error {
 	switch {
 	case isOwned && onlyClients:
 		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Text("The owners are Event Hubs SDK " +
-			"processors, which would continue from their own positions. Stop them first.")}
+			"processors, which would continue from their own positions. Stop them first. If they were killed, wait " +
+			"until their leases have expired, after 10 s by default.")}
 	case isOwned:
 		ids := lists.Map(owned.Ownerships, func(o tenure.Ownership) string { return o.PartitionID })
 		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Run(

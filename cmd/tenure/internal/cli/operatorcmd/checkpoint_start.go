@@ -65,10 +65,16 @@ func (s *groupScope) startIfNew(f resetFlags, to consume.Target) error {
 func (s *groupScope) noteStarted(now *groups.Snapshot) {
 	s.Notef("nothing was changed: %v is not new, and %s a checkpoint", s.group,
 		screen.Count(len(now.Checkpoints), "partition has", "partitions have"))
+	s.Advise(advice.Text("To move a group that has started, stop it, and run the command once without --if-new."))
 }
 
 // start reads the positions from the event hub, and stores them.
 func (s *groupScope) start(f resetFlags, to consume.Target) error {
+	if isInFuture(to) {
+		return problem.Misuse("--to "+f.to+" is in the future, so the group would skip all events up to now",
+			"Check the time zone. To skip them, use --to latest.")
+	}
+
 	// Read in the group's own consumer group, and disconnect no reader.
 	stream, err := s.openStream(&f.source, map[string]tenure.Ownership{})
 	if err != nil {
