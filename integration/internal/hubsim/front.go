@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -138,7 +139,9 @@ func (f *Front) createCertificate(ip net.IP) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(f.tb, err)
 
+	// Java rejects a certificate whose issuer has no name.
 	template := &x509.Certificate{
+		Subject:               pkix.Name{CommonName: ip.String()},
 		NotAfter:              time.Now().Add(24 * time.Hour),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
