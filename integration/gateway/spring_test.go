@@ -3,9 +3,7 @@
 package gateway
 
 import (
-	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -13,14 +11,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
 // The application's properties still name a former storage account, which cannot be reached.
 func TestSpring_StartJoinKillAndStop(t *testing.T) {
 	t.Parallel()
-	command := springCommand(t, readPage(t))
+	command := springCommand(readSpringFromEarliest(t))
 	f := newFleet(t, 4)
 	hub := "EVENTHUB_NAME=" + f.hub.Hub()
 
@@ -44,11 +41,10 @@ func TestSpring_StartJoinKillAndStop(t *testing.T) {
 // A binder's own environment takes precedence over the usual variables, so the page repeats them with a prefix.
 func TestSpring_OverridesBinderEnvironment(t *testing.T) {
 	t.Parallel()
-	page := readPage(t)
-	prefix := regexp.MustCompile(`SPRING_CLOUD_STREAM_BINDERS_HUB_\w+`).FindString(page)
-	require.NotEmpty(t, prefix, "the page has no prefix for the binder hub")
-	page = regexp.MustCompile(`--storage-env (SPRING_\S+)`).ReplaceAllString(page, "$0 --storage-env "+prefix+"$1")
-	command := springCommand(t, page)
+	r := readSpringFromEarliest(t)
+	prefix := r.find(`(SPRING_CLOUD_STREAM_BINDERS_HUB_\w+)`)
+	r.text = regexp.MustCompile(`--storage-env (SPRING_\S+)`).ReplaceAllString(r.text, "$0 --storage-env "+prefix+"$1")
+	command := springCommand(r)
 	f := newFleet(t, 1)
 
 	a := f.launch("a", command, "EVENTHUB_NAME="+f.hub.Hub(), "SPRING_PROFILES_ACTIVE=binder")
@@ -56,27 +52,23 @@ func TestSpring_OverridesBinderEnvironment(t *testing.T) {
 	f.verify()
 }
 
-func readPage(t *testing.T) string {
-	t.Helper()
-	page, err := os.ReadFile("../../docs/blob-gateway.md")
-	require.NoError(t, err)
-	return string(page)
+// springCommand returns the recipe's command, with the test's application as the program.
+func springCommand(r recipe) []string {
+	r.t.Helper()
+	program, err := installSpring()
+	require.NoError(r.t, err, "install the Spring application")
+
+	return r.serveCommand(program)
 }
 
-// springCommand returns the page's command for Spring, with the test's application as the program. The address of etcd
-// comes from the environment instead. And the hub gets events before the application is up, so the group starts at the
-// earliest one, which the page offers as the alternative.
-func springCommand(t *testing.T, page string) []string {
+// readSpringFromEarliest returns the recipe with the start position that it offers as the alternative. That is for a
+// hub that gets events before the application is up.
+func readSpringFromEarliest(t *testing.T) recipe {
 	t.Helper()
-	recipe := regexp.MustCompile(`(?s)### Spring Cloud Azure\n.*?tenure serve --endpoints \S+(.*?) -- java `).
-		FindStringSubmatch(page)
-	require.NotNil(t, recipe, "the page has no command for Spring")
-	flags := strings.Fields(strings.NewReplacer("\\\n", "", "--start latest", "--start earliest").Replace(recipe[1]))
+	r := readRecipe(t, "Spring Cloud Azure")
+	r.text = strings.ReplaceAll(r.text, "--start latest", "--start earliest")
 
-	program, err := installSpring()
-	require.NoError(t, err, "install the Spring application")
-
-	return slices.Concat([]string{tenurebin.Path(t), "serve"}, flags, []string{"--"}, program)
+	return r
 }
 
 var installSpring = sync.OnceValues(func() ([]string, error) {

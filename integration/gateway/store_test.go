@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/azurite"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/record"
@@ -59,14 +60,15 @@ func (f *fleet) startStore() {
 func (f *fleet) checkpoints() map[string]int64 {
 	f.t.Helper()
 	if f.store == onGateway {
-		return f.checkpointsInEtcd()
+		return f.checkpointsInEtcd(f.group())
 	}
 	return f.checkpointsInBlobs()
 }
 
-func (f *fleet) checkpointsInEtcd() map[string]int64 {
+func (f *fleet) checkpointsInEtcd(group tenure.Group) map[string]int64 {
 	f.t.Helper()
-	found, err := f.client.Get(f.t.Context(), f.prefix(record.KindCheckpoint), clientv3.WithPrefix())
+	prefix := record.Keys{Prefix: record.DefaultPrefix}.Key(group, record.KindCheckpoint, "")
+	found, err := f.client.Get(f.t.Context(), prefix, clientv3.WithPrefix())
 	require.NoError(f.t, err)
 
 	stored := make(map[string]int64)
