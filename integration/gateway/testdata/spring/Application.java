@@ -24,11 +24,22 @@ public class Application {
 
     @Bean
     Consumer<Message<Event>> consume() {
+        return message -> handle(message, message.getPayload());
+    }
+
+    /** Reads the second hub of the profile "hubs", and reports its partitions as "refunds/0" and so on. */
+    @Bean
+    Consumer<Message<Event>> refund() {
         return message -> {
-            report("handled", message.getPayload());
-            message.getHeaders().get(AzureHeaders.CHECKPOINTER, Checkpointer.class).success().block();
-            report("checkpointed", message.getPayload());
+            Event event = message.getPayload();
+            handle(message, new Event("refunds/" + event.partition(), event.n()));
         };
+    }
+
+    private static void handle(Message<?> message, Event event) {
+        report("handled", event);
+        message.getHeaders().get(AzureHeaders.CHECKPOINTER, Checkpointer.class).success().block();
+        report("checkpointed", event);
     }
 
     private static void report(String kind, Event event) {
