@@ -54,7 +54,7 @@ func (f *fixture) importFirstPartition() {
 func (f *fixture) requireCheckpoints(want ...int64) {
 	f.t.Helper()
 
-	got := make([]int64, 0, len(want))
+	var got []int64
 	for _, line := range f.run("checkpoint", "export", f.group) {
 		var c struct {
 			SequenceNumber *int64 `json:"sequence_number"` // nil for a partition that is only listed
@@ -183,7 +183,12 @@ func (g *gateway) followAdvice(f *fixture) {
 	_, command, found := strings.Cut(g.whyUnready(), ": tenure ")
 	require.True(g.t, found, g.whyUnready())
 
-	f.run(strings.Fields(command)...)
+	// The host is not Azure's, so the command must not fall back on the operator's identity.
+	require.Contains(g.t, command, "--connection-string-file FILE")
+	file := filepath.Join(g.t.TempDir(), "hub")
+	require.NoError(g.t, os.WriteFile(file, []byte(f.front.ConnectionString()), 0o600))
+
+	f.run(strings.Fields(strings.Replace(command, "FILE", file, 1))...)
 	f.await("the gateway is ready", func() bool { return g.whyUnready() == "" })
 }
 

@@ -61,9 +61,11 @@ func TestStartLatest_HubWithoutCredentialFailsProbe(t *testing.T) {
 	g.requireStart(a, "0", 9)
 	require.False(t, g.claim(b, "0"))
 
+	// Events arrive before the operator reacts.
+	b.hub.Append("", 20)
 	g.followAdvice(b)
 
-	// The second hub's group skips nothing from then on.
+	// The second hub's group skips nothing since the failed claim.
 	b.hub.Grow(5)
 	b.hub.Append("", 50)
 	g.requireStart(b, "0", 9)
@@ -106,11 +108,40 @@ func TestStartLatest_ListedPartitionWithoutCredentialFailsProbe(t *testing.T) {
 	good.requireStart(f, "1", 9)
 	f.await("the gateway is ready", func() bool { return bad.whyUnready() == "" })
 
-	// The operator starts the next one.
+	// The operator starts the next two with one command, after more events have arrived.
 	require.False(t, bad.claim(f, "2"))
-	f.useConnectionString(f.front.ConnectionString())
+	require.False(t, bad.claim(f, "3"))
+	f.hub.Append("", 20)
 	bad.followAdvice(f)
+
 	bad.requireStart(f, "2", 9)
+	bad.requireStart(f, "3", 9)
+}
+
+// The hub reports its partitions, but not their last events. With a list, --if-new would succeed without any effect.
+func TestStartLatest_GroupWithoutPositionStaysNew(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	g := f.startGateway(startLatest)
+
+	f.hub.HoldPartitionQueries()
+	require.False(t, g.claim(f, "0"))
+
+	f.hub.Heal()
+	f.startIfNew("latest").requireExit(0, "was new")
+}
+
+func TestStartLatest_RefusesPartitionThatHubLacks(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	g := f.startGateway(startLatest)
+
+	// It does so both before and after the group has started.
+	require.False(t, g.claim(f, "77"))
+	g.requireStart(f, "0", 9)
+	require.False(t, g.claim(f, "77"))
+
+	require.Empty(t, g.whyUnready())
 }
 
 func TestStartLatest_SendsNoTokenOutsideAzure(t *testing.T) {
@@ -182,6 +213,16 @@ func TestResetIfNew_RerunSkipsNothing(t *testing.T) {
 	require.Equal(t, connections, f.front.Connections())
 }
 
+func TestResetIfNew_FirstMemberReadsAddedPartition(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.startIfNew("latest").lines()
+
+	f.hub.Grow(5)
+	f.hub.Append("", 10)
+	require.Len(t, f.run("consume", "--group", f.group, "--from", "latest", "--exit-at-end"), 10)
+}
+
 func TestResetIfNew_StartsAtTime(t *testing.T) {
 	t.Parallel()
 	f := newOldHub(t)
@@ -251,7 +292,8 @@ func TestResetIfNew_RefusesWhileClientOwnsPartition(t *testing.T) {
 	f := newOldHub(t)
 
 	require.True(t, f.startGateway().claim(f, "2"))
-	f.startIfNew("latest").requireExit(exitFailure, "nothing was changed")
+	f.startIfNew("latest").requireExit(exitFailure, `partition is owned: "2"`)
+	f.requireCheckpoints()
 }
 
 func TestResetIfNew_SlowRunKeepsFasterOnesStart(t *testing.T) {

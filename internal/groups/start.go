@@ -22,9 +22,9 @@ func (s *Snapshot) IsNew() bool {
 	return len(s.Checkpoints) == 0 && len(s.Controls.Partitions) == 0 && len(s.Corrupt) == 0
 }
 
-// Start stores the first checkpoints of a new group, if nothing was written to it since the snapshot. It uses one
-// transaction: a group with only some of them would no longer be new, and never get the others. With etcd's default
-// limits, that is enough for 2,000 partitions.
+// Start stores the first checkpoints of a new group, and lists their partitions, if nothing was written to the group
+// since the snapshot. It uses one transaction: a group with only some of them would no longer be new, and never get the
+// others. With etcd's default limits, that is enough for 2,000 partitions.
 //
 // Errors: [tenure.ErrInvalidArgument] and [ErrOwned] before any request is sent; [tenure.ErrCheckpointConflict] if the
 // group is not new, or has changed; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. An error also wraps
@@ -47,24 +47,31 @@ func (s *Store) Start(ctx context.Context, since *Snapshot, all []PartitionRecor
 	keys := s.Session.Keys
 	writeID := s.Session.NewID()
 
+	ids := make([]string, len(all))
 	puts := make([]clientv3.Op, len(all))
 	for i, r := range all {
 		c := r.Checkpoint
 		c.LastModifiedTime = time.Now()
 		key := keys.Key(c.Group, record.KindCheckpoint, c.PartitionID)
 		puts[i] = clientv3.OpPut(key, string(record.EncodeCheckpoint(c, writeID)))
+		ids[i] = c.PartitionID
 	}
 
+	// Without the list, the first member would take a partition that is added before it joins for an original one, and
+	// might start at its latest event.
+	slices.Sort(ids)
+	list := clientv3.OpPut(keys.Control(since.Group, controlPartitions), string(EncodePartitions(ids)))
+
 	// etcd limits the sum of a transaction's widths at each level of nesting, which is smallest for a square.
-	var rows []clientv3.Op
+	then := []clientv3.Op{list}
 	for row := range slices.Chunk(puts, int(math.Sqrt(float64(len(puts))))) {
-		rows = append(rows, clientv3.OpTxn(nil, row, nil))
+		then = append(then, clientv3.OpTxn(nil, row, nil))
 	}
 
 	unchanged := txn.NonePutSince(keys.Group(since.Group), since.Revision)
 	readFirst := clientv3.OpGet(string(puts[0].KeyBytes()))
 
-	response, err := s.Session.Txn.Commit(ctx, []clientv3.Cmp{unchanged}, rows, []clientv3.Op{readFirst})
+	response, err := s.Session.Txn.Commit(ctx, []clientv3.Cmp{unchanged}, then, []clientv3.Op{readFirst})
 	if err != nil || response.Succeeded {
 		return err
 	}

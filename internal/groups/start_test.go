@@ -32,7 +32,7 @@ func TestStart_WritesLargeGroupAtOneRevision(t *testing.T) {
 
 	stored, _, err := d.ListKeys(ctx, d.group)
 	require.NoError(t, err)
-	require.Len(t, stored, 2000)
+	require.Len(t, stored, 2000+1, "the checkpoints and the list")
 
 	for _, kv := range stored {
 		require.Equal(t, stored[0].ModRevision, kv.ModRevision)

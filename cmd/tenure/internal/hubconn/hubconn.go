@@ -51,6 +51,9 @@ var ErrUntrustedHost = errors.New("it is not an Event Hubs namespace, and must n
 // azure matches the namespaces of Azure's clouds.
 var azure = regexp.MustCompile(`^[a-zA-Z0-9-]+\.servicebus\.(windows\.net|usgovcloudapi\.net|chinacloudapi\.cn)$`)
 
+// IsAzure reports whether a namespace is in Azure's domains, and so may get a token even if no operator has named it.
+func IsAzure(namespace string) bool { return azure.MatchString(namespace) }
+
 // FindCredentials reads the connection string from file or, if file is empty, from the environment. A missing
 // connection string is not an error.
 func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (Credentials, error) {
@@ -121,7 +124,7 @@ func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.C
 		return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
 			"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
 			"name the group as NAMESPACE/HUB/GROUP. The command cannot read other brokers, such as Kafka.")
-	case namespace != c.TrustedNamespace && !azure.MatchString(namespace):
+	case namespace != c.TrustedNamespace && !IsAzure(namespace):
 		// Any pod of a fleet can create a group whose namespace is its own host. With the token, that host could read
 		// every event hub that the operator can.
 		return nil, &problem.Error{

@@ -199,7 +199,7 @@ func runServe(ctx context.Context, a *cli.App, f serveFlags) (err error) {
 			return err
 		}
 
-		return latest.ready(ctx)
+		return latest.failures.check(ctx)
 	}})
 
 	if len(f.gateway.program) > 0 {

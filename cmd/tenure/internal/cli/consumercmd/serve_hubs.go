@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -111,16 +112,21 @@ func (h *hubClients) describe(ctx context.Context, group tenure.Group) (ids []st
 	return ids, client.Generation()
 }
 
-// latestPosition returns the position of a partition's last event.
-func (h *hubClients) latestPosition(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
+// latestPosition returns the position of a partition's last event, and the IDs of all partitions.
+func (h *hubClients) latestPosition(
+	ctx context.Context, group tenure.Group, id string,
+) (at tenure.Position, existing []string, err error) {
 	client, err := h.client(group)
 	if err != nil {
-		return tenure.Position{}, err
+		return at, nil, err
 	}
 
-	// The position needs the current generation.
-	if _, err := h.readPartitions(ctx, group); err != nil {
-		return tenure.Position{}, err
+	existing, err = h.readPartitions(ctx, group)
+	switch {
+	case err != nil:
+		return at, nil, err
+	case !slices.Contains(existing, id):
+		return at, nil, noPartition(id, existing)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
@@ -128,13 +134,19 @@ func (h *hubClients) latestPosition(ctx context.Context, group tenure.Group, id 
 
 	end, err := client.GetPartitionProperties(ctx, id, nil)
 	if err != nil {
-		return tenure.Position{}, fmt.Errorf("get the partition's last event: %w", err)
+		return at, nil, fmt.Errorf("get the partition's last event: %w", err)
 	}
 
-	at := tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset)
+	at = tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset)
 	if end.IsEmpty && (at.SequenceNumber() < 0 || at.Offset() == "") {
 		at = record.BeforeFirst()
 	}
 
-	return at.WithGeneration(client.Generation()), nil
+	return at.WithGeneration(client.Generation()), existing, nil
+}
+
+var errNoPartition = errors.New("the event hub has no partition")
+
+func noPartition(id string, existing []string) error {
+	return fmt.Errorf("%w %.128q, only %v", errNoPartition, id, existing)
 }

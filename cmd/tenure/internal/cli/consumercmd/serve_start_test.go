@@ -25,9 +25,9 @@ func TestLatestStart_IsReadyOnceProgramHasGivenUp(t *testing.T) {
 
 	_, err = start.position(t.Context(), group, "0")
 	require.Error(t, err)
-	require.ErrorContains(t, start.ready(t.Context()), "--if-new")
+	require.ErrorContains(t, start.failures.check(t.Context()), "--if-new")
 
 	// The program stops using the group, and never claims again.
-	start.failures[group].at = time.Now().Add(-startFailureLife)
-	require.NoError(t, start.ready(t.Context()))
+	start.failures.groups[group].partitions["0"] = time.Now().Add(-startFailureLife)
+	require.NoError(t, start.failures.check(t.Context()))
 }

@@ -65,7 +65,7 @@ func (s *groupScope) startIfNew(f resetFlags, to consume.Target) error {
 func (s *groupScope) noteStarted(now *groups.Snapshot) {
 	s.Notef("nothing was changed: %v is not new, and %s a checkpoint", s.group,
 		screen.Count(len(now.Checkpoints), "partition has", "partitions have"))
-	s.Advise(advice.Text("To move a group that has started, stop it, and run the command once without --if-new."))
+	s.Advise(advice.Text("Without --if-new, the command would move the group, and so skip or repeat events."))
 }
 
 // start reads the positions from the event hub, and stores them.
@@ -122,10 +122,9 @@ func (s *groupScope) storeStart(f resetFlags, targets []target) error {
 
 	records := lists.Map(targets, func(t target) groups.PartitionRecords { return t.PartitionRecords })
 	switch err := s.store.Start(bounded, since, records); {
-	case errors.Is(err, groups.ErrOwned):
-		return explainRewrite(err, true)
-	case errors.Is(err, tenure.ErrCheckpointConflict):
-		return &problem.Error{What: "a client has written to the group while the command was running", Err: err,
+	case errors.Is(err, groups.ErrOwned), errors.Is(err, tenure.ErrCheckpointConflict):
+		// A gateway that cannot read the hub owns a partition for some seconds of each round.
+		return &problem.Error{What: "clients are using the group", Err: err,
 			Do: advice.Text("Run the command again. If that keeps failing, stop the group's clients first.")}
 	case err != nil:
 		return fmt.Errorf("store the checkpoints: %w", err)
