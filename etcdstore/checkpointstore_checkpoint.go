@@ -53,11 +53,6 @@ func (cs *CheckpointStore) ListCheckpoints(ctx context.Context, group tenure.Gro
 		c.PartitionID = id
 		checkpoints = append(checkpoints, cs.toListed(c, err))
 		hub = cs.correctHub(name, hub, c.Position)
-
-		// The listing sends the reader to the first event. If the stored position became its floor, we would reject it there.
-		if cs.lacksOffset(c) {
-			found[id] = sighting{revision: kv.ModRevision}
-		}
 	}
 
 	for i, c := range checkpoints {

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"context"
+	"net/http"
 	"testing"
 	"time"
 
@@ -11,16 +12,76 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Java has stored no offset. A client that reads the partition without a claim is sent to the first event.
-func TestCheckpoint_SidecarAcceptsReaderAtListedStart(t *testing.T) {
+// This is a documented limit: a sidecar cannot tell a reader that never claims from a former owner's.
+func TestCheckpoint_SidecarRejectsUnclaimedReaderBelowCheckpointWithoutOffset(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
+		// Java has stored no offset, so Python's reader is sent to the first event. Reopening it does not help.
 		f.reset("0", tenure.At(60))
-		ann := f.startWith("ann", "python", GatewayOptions{IsSidecar: true})
+		ann := f.startSidecar("ann", "python")
+		for range 10 {
+			require.Equal(f, "-1", ann.starts()["0"])
+			ann.requireRejected(0)
+		}
 
-		require.Equal(f, "-1", ann.starts()["0"])
-		require.NoError(f, ann.checkpoint("0", 0))
+		// The operator adds the offset, and the next reader makes progress.
+		f.reset("0", event(60))
+		require.Equal(f, event(60).Offset(), ann.starts()["0"])
+		require.NoError(f, ann.checkpoint("0", 61))
 	})
+}
+
+func TestCheckpoint_RestartedSidecarKeepsFloorWithoutOffset(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		ann := f.startSidecar("ann", "go")
+		ann.take("0")
+		ann.starts()
+		require.NoError(f, ann.checkpoint("0", 10))
+
+		// While her sidecar is down, another owner gets further.
+		ann.stopGateway()
+		f.advanceWithoutOffset("5000")
+
+		// She lists the checkpoints to open another partition. Her old reader is still at event 11.
+		ann = f.startSidecar("ann", "go")
+		ann.take("1")
+		ann.starts()
+		ann.requireRejected(11)
+		ann.requireRejected(12)
+	})
+}
+
+func TestCheckpoint_FormerOwnerKeepsFloorWithoutOffset(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		ann := f.start("ann", "go")
+		ann.take("0")
+		ann.starts()
+
+		// Another owner gets further before her reader has written anything.
+		f.advanceWithoutOffset("5000")
+
+		// She lists the checkpoints before she has noticed the loss.
+		ann.starts()
+		ann.requireRejected(11)
+
+		// She cannot claim the partition again, and the attempt does not end the floor.
+		require.Nil(f, ann.tryClaim("0", "ann", nil))
+		ann.starts()
+		ann.requireRejected(12)
+	})
+}
+
+// advanceWithoutOffset lets a Java client take partition 0, checkpoint only a sequence number, and leave.
+func (f *fleet) advanceWithoutOffset(sequenceNumber string) {
+	f.Helper()
+	camel := f.start("camel", "java")
+	camel.take("0")
+
+	written := camel.send("PUT "+folder+"checkpoint/0?comp=metadata", "x-ms-meta-sequencenumber: "+sequenceNumber)
+	require.Equal(f, http.StatusOK, written.status)
+	camel.stopGateway()
 }
 
 // Without a checkpoint, the SDK would start at the latest event despite --start earliest.
