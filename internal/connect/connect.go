@@ -121,7 +121,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	if !c.settings.Unmonitored {
 		// The first listing happens now, while etcd is known to respond. If the only configured endpoint failed before
 		// it, the monitor could never learn the other nodes' addresses.
-		m := &monitor{conn: c}
+		m := &monitor{conn: c, nodeAt: make(map[string]uint64)}
 		m.listNodes(bounded)
 		c.Client.Lease = closeHook{Lease: c.Client.Lease, stopMonitor: start(context.WithoutCancel(ctx), m.run)}
 	}

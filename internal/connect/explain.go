@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -25,7 +26,7 @@ func (c *Connection) explain(ctx context.Context, err error) error {
 		return rejected
 	}
 
-	// With several silent endpoints, the dial timeout can end before warnIfSlow has its diagnosis.
+	// With a silent endpoint, the dial timeout can end before warnIfSlow has its diagnosis.
 	if c.settings.Wait && ctx.Err() == nil {
 		c.warn(reasons, nil)
 	}
@@ -42,13 +43,21 @@ func (c *Connection) diagnose(ctx context.Context, err error, endpoints []string
 		return nil, rejected
 	}
 
-	for _, endpoint := range endpoints {
-		reason, do := c.probe(ctx, endpoint)
-		if do != "" {
-			return nil, c.settings.problem(tenure.ErrPermissionDenied, reason, do)
-		}
+	// Each silent endpoint takes seconds, and those must not add up.
+	reasons = make([]string, len(endpoints))
+	fixes := make([]string, len(endpoints))
 
-		reasons = append(reasons, reason)
+	var probes sync.WaitGroup
+	for i, endpoint := range endpoints {
+		probes.Go(func() { reasons[i], fixes[i] = c.probe(ctx, endpoint) })
+	}
+
+	probes.Wait()
+
+	for i, do := range fixes {
+		if do != "" {
+			return nil, c.settings.problem(tenure.ErrPermissionDenied, reasons[i], do)
+		}
 	}
 
 	return reasons, nil

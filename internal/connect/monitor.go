@@ -24,14 +24,17 @@ const authOperation = "the connection to etcd"
 // If an operator replaces all nodes one by one, a client that knows only the original addresses stops working. But the
 // addresses that the nodes advertise cannot simply replace them: they may belong to another network, or be localhost,
 // where a different etcd may be running. So the client uses the configured endpoints, except those that now belong to
-// another cluster. While any of them is unusable, it also uses the advertised addresses at which the same cluster
-// responds.
+// another cluster, or whose node was removed. While any of them is unusable, it also uses the advertised addresses at
+// which the same cluster has responded.
 type monitor struct {
 	conn *Connection
 
 	clusterID  uint64    // 0 behind a gRPC proxy, which does not list nodes
 	advertised []string  // the nodes' client URLs, sorted
 	probedAt   time.Time // when the endpoints were last checked
+
+	voters []uint64          // the IDs of the nodes that are not learners, sorted
+	nodeAt map[string]uint64 // the ID of the node that has last responded at each endpoint
 }
 
 // run checks for auth failures and updates the endpoints until ctx is canceled.
@@ -95,14 +98,24 @@ func (m *monitor) listNodes(ctx context.Context) bool {
 		return true
 	}
 
-	previous := m.advertised
-	m.advertised = nil
+	var advertised []string
+	var voters []uint64
 	for _, node := range listed.Members {
-		m.advertised = append(m.advertised, node.GetClientURLs()...)
+		advertised = append(advertised, node.GetClientURLs()...)
+		if !node.GetIsLearner() {
+			voters = append(voters, node.GetID())
+		}
 	}
 
-	slices.Sort(m.advertised)
-	return !slices.Equal(m.advertised, previous)
+	slices.Sort(advertised)
+	slices.Sort(voters)
+
+	// A learner's address becomes usable when it is promoted.
+	hasChanged := !slices.Equal(advertised, m.advertised) || !slices.Equal(voters, m.voters)
+	m.advertised = advertised
+	m.voters = voters
+
+	return hasChanged
 }
 
 // chooseEndpoints probes all endpoints and selects the client's. It changes nothing if none responds.
@@ -118,6 +131,7 @@ func (m *monitor) chooseEndpoints(ctx context.Context) {
 	for result := range m.conn.requestStatus(bounded, slices.Concat(configured, m.advertised)) {
 		if result.err == nil {
 			clusters[result.endpoint] = result.status.Header.GetClusterId()
+			m.nodeAt[result.endpoint] = result.status.Header.GetMemberId()
 		} else if slices.Contains(configured, result.endpoint) {
 			failures = append(failures, result.err)
 		}
@@ -137,10 +151,11 @@ func (m *monitor) chooseEndpoints(ctx context.Context) {
 	if !slices.Contains(slices.Collect(maps.Values(clusters)), m.clusterID) {
 		m.clusterID = 0
 		m.advertised = nil
+		clear(m.nodeAt)
 		clear(clusters)
 	}
 
-	inUse := m.usableEndpoints(clusters)
+	inUse := m.usableEndpoints(clusters, m.conn.Client.Endpoints())
 	if !slices.Equal(inUse, m.conn.Client.Endpoints()) {
 		m.conn.log.Info("etcd endpoints changed", zap.Strings("in_use", inUse))
 		m.conn.Client.SetEndpoints(inUse...)
@@ -148,13 +163,18 @@ func (m *monitor) chooseEndpoints(ctx context.Context) {
 }
 
 // usableEndpoints returns the endpoints that the client should use, given the cluster ID of each one that responds.
-func (m *monitor) usableEndpoints(clusters map[string]uint64) []string {
+func (m *monitor) usableEndpoints(clusters map[string]uint64, inUse []string) []string {
 	configured := m.conn.settings.Endpoints
 
-	// A configured endpoint that is down stays in use, because it may come back.
+	// A configured endpoint that is down stays in use, because it may come back. But if its node was removed, another
+	// service may get the address. It would receive our requests, and its TLS errors would count as etcd's rejections.
 	usable := slices.DeleteFunc(slices.Clone(configured), func(endpoint string) bool {
-		id, responds := clusters[endpoint]
-		return responds && id != m.clusterID
+		if id, responds := clusters[endpoint]; responds {
+			return id != m.clusterID
+		}
+
+		node, isKnown := m.nodeAt[endpoint]
+		return isKnown && !slices.Contains(m.voters, node)
 	})
 
 	isDownOrForeign := func(endpoint string) bool { return clusters[endpoint] != m.clusterID }
@@ -163,7 +183,11 @@ func (m *monitor) usableEndpoints(clusters map[string]uint64) []string {
 	}
 
 	for _, address := range m.advertised {
-		if !isDownOrForeign(address) && !slices.Contains(configured, address) {
+		// If we dropped nodes that are restarting, we could be left with one until the next probe, and that one could hang.
+		id, responds := clusters[address]
+		isUsable := id == m.clusterID || (!responds && slices.Contains(inUse, address))
+
+		if isUsable && !slices.Contains(configured, address) {
 			usable = append(usable, address)
 		}
 	}
