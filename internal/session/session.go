@@ -22,6 +22,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -294,17 +295,15 @@ func (s *Session) Fence(o tenure.Ownership) clientv3.Cmp {
 }
 
 // NoSpace reports whether etcd has raised its NOSPACE alarm. etcd then rejects writes, but still accepts deletions and
-// renews leases. NoSpace asks one etcd node, and returns false if there is no response.
+// renews leases. NoSpace returns false if no etcd node responds.
 func (s *Session) NoSpace(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)
 	defer cancel()
 
-	for _, endpoint := range s.Client.Endpoints() {
-		status, err := s.Client.Status(ctx, endpoint)
-		if err == nil {
-			return slices.ContainsFunc(status.Errors, func(text string) bool { return strings.Contains(text, "NOSPACE") })
-		}
+	status, err := etcdrpc.Status(ctx, s.Client)
+	if err != nil {
+		return false
 	}
 
-	return false
+	return slices.ContainsFunc(status.Errors, func(text string) bool { return strings.Contains(text, "NOSPACE") })
 }

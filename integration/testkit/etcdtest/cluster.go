@@ -149,29 +149,83 @@ func (m *Node) start() error {
 }
 
 // AddLearner adds a learner, a non-voting etcd node, and runs it until the test ends.
-func (c *Cluster) AddLearner() *Node {
+func (c *Cluster) AddLearner(options ...Option) *Node {
 	c.tb.Helper()
-	cfg := configure(c.tb, 1, nil)[0]
 	first := c.all[0].cfg
-	cfg.Name, cfg.InitialClusterToken = "learner", first.InitialClusterToken
+
+	cfg := configure(c.tb, 1, options)[0]
+	cfg.Name = "learner" + cfg.ListenPeerUrls[0].Port()
+	cfg.InitialClusterToken = first.InitialClusterToken
 	cfg.ClusterState = embed.ClusterStateFlagExisting
-	cfg.TickMs, cfg.ElectionMs = first.TickMs, first.ElectionMs
+	cfg.TickMs = first.TickMs
+	cfg.ElectionMs = first.ElectionMs
+
 	peer := cfg.AdvertisePeerUrls[0].String()
-	cfg.InitialCluster = first.InitialCluster + "," + cfg.Name + "=" + peer
-	if _, err := c.Client(c.tb).MemberAddAsLearner(c.tb.Context(), []string{peer}); err != nil {
-		c.tb.Fatalf("etcdtest: add a learner: %v", err)
+	cfg.InitialCluster = cfg.Name + "=" + peer
+	for _, other := range c.all {
+		cfg.InitialCluster += "," + other.cfg.Name + "=" + other.cfg.AdvertisePeerUrls[0].String()
 	}
+
+	_, err := c.Client(c.tb).MemberAddAsLearner(c.tb.Context(), []string{peer})
+	require.NoError(c.tb, err, "add a learner")
+
+	// The new node compares its list with that of any other.
+	c.awaitAll(func(m *Node) bool { return len(m.server.Server.Cluster().Members()) == len(c.all)+1 })
+
+	// Its directory is removed before the cluster's cleanup runs.
 	m := c.add(cfg)
-	if err := m.start(); err != nil {
-		c.tb.Fatalf("etcdtest: start a learner: %v", err)
-	}
+	c.tb.Cleanup(c.stop)
+	require.NoError(c.tb, m.start(), "start a learner")
+
 	return m
+}
+
+// ReplaceOldest adds a voting node at new addresses, and then removes the first node.
+func (c *Cluster) ReplaceOldest(options ...Option) *Node {
+	c.tb.Helper()
+	ctx := c.tb.Context()
+
+	// etcd refuses the promotion until the learner has caught up.
+	client := c.Client(c.tb)
+	added := c.AddLearner(options...)
+	require.Eventually(c.tb, func() bool {
+		_, err := client.MemberPromote(ctx, uint64(added.server.Server.MemberID()))
+		return err == nil
+	}, startTimeout, 50*time.Millisecond, "promote the learner")
+	c.awaitAll(func(m *Node) bool { return !m.server.Server.IsLearner() })
+
+	oldest := c.all[0]
+	id := uint64(oldest.server.Server.MemberID())
+	oldest.Stop()
+	c.all = c.all[1:]
+	c.endpoints = c.endpoints[1:]
+
+	// A request can be lost while the others elect a leader.
+	client = c.Client(c.tb)
+	require.Eventually(c.tb, func() bool {
+		bounded, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+
+		_, err := client.MemberRemove(bounded, id)
+		return err == nil || errors.Is(err, rpctypes.ErrMemberNotFound)
+	}, startTimeout, 50*time.Millisecond, "remove the oldest node")
+
+	return added
+}
+
+// awaitAll waits until a condition holds for each running node.
+func (c *Cluster) awaitAll(holds func(*Node) bool) {
+	c.tb.Helper()
+
+	for _, m := range c.all {
+		require.Eventually(c.tb, func() bool { return m.server == nil || holds(m) }, startTimeout, 10*time.Millisecond)
+	}
 }
 
 // filler is the key that FillUp writes.
 const filler = "/filler"
 
-// FillUp writes until a single-node cluster is out of space. Start the cluster with a small quota.
+// FillUp writes until the cluster is out of space. Start the cluster with a small quota.
 func (c *Cluster) FillUp(tb testing.TB) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)

@@ -8,51 +8,64 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
-// statusTimeout bounds each request for the status of an etcd node.
+// statusTimeout bounds the request for etcd's alarms.
 const statusTimeout = 2 * time.Second
 
 // slowCommit is how long a commit may take. Members that wait longer for their checkpoints fall behind.
 const slowCommit = 2 * time.Second
 
+// Checker tests an etcd repeatedly. It is not safe for concurrent use.
+type Checker struct {
+	settings Settings
+	client   *clientv3.Client
+	commits  commitProbe
+}
+
+// NewChecker returns a checker that uses a client.
+func (s Settings) NewChecker(client *clientv3.Client) *Checker {
+	return &Checker{settings: s, client: client, commits: commitProbe{client: client, prefix: s.Prefix + "/"}}
+}
+
+// Check is [Checker.Check] for a command that checks only once.
+func (s Settings) Check(ctx context.Context, client *clientv3.Client) inspect.Etcd {
+	return s.NewChecker(client).Check(ctx)
+}
+
 // Check tests whether a fleet can currently use etcd: whether it serves reads and commits writes. It changes nothing.
-func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found inspect.Etcd) {
-	key := s.Prefix + "/"
-	_, err := client.Get(ctx, key, clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
+func (c *Checker) Check(ctx context.Context) (found inspect.Etcd) {
+	_, err := etcdrpc.Probe(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return c.client.Get(ctx, c.settings.Prefix+"/", clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
+	})
 	if err != nil {
 		found.Unavailable = err
-		if known, ok := errors.AsType[*problem.Error](asProblem(s.Rejection(err))); ok {
+		if known, ok := errors.AsType[*problem.Error](asProblem(c.settings.Rejection(err))); ok {
 			found.Blocked = known
 		}
 
 		return found
 	}
 
-	found.Blocked = alarm(ctx, client)
+	found.Blocked = alarm(ctx, c.client)
 	if found.Blocked != nil {
 		return found
 	}
 
-	// etcd commits this transaction like any other, but its compare never holds. It checks permissions regardless of the
-	// compare, so the delete tests for write access to the whole prefix.
-	never := clientv3.Compare(clientv3.CreateRevision(key), ">", 1<<62)
-	deleteAll := clientv3.OpDelete(key, clientv3.WithPrefix())
-
 	bounded, cancel := context.WithTimeout(ctx, slowCommit)
 	defer cancel()
 
-	_, err = client.Txn(bounded).If(never).Then(deleteAll).Commit()
+	err = c.commits.send(bounded)
+	found.ReadOnly = c.commits.isReadOnly
+
 	switch {
 	case err == nil:
-	case errors.Is(err, rpctypes.ErrPermissionDenied):
-		found.ReadOnly = true
 	case bounded.Err() != nil:
 		found.IsSlow = true
 		found.Blocked = problem.InEtcd(fmt.Sprintf("etcd responds, but needs more than %v to store a write", slowCommit),
@@ -71,17 +84,15 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 
 // alarm returns a problem if etcd has raised an alarm. Alarms are cluster-wide, so one node's response is enough.
 func alarm(ctx context.Context, client *clientv3.Client) *problem.Error {
-	for _, endpoint := range client.Endpoints() {
-		bounded, cancel := context.WithTimeout(ctx, statusTimeout)
-		status, err := client.Status(bounded, endpoint)
-		cancel()
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
 
-		if err == nil {
-			return AlarmIn(status)
-		}
+	status, err := etcdrpc.Status(ctx, client)
+	if err != nil {
+		return nil
 	}
 
-	return nil
+	return AlarmIn(status)
 }
 
 // AlarmIn returns a problem if a node's status reports an alarm that blocks all writes, and nil otherwise.

@@ -15,8 +15,11 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 func TestMain(m *testing.M) {
@@ -102,4 +105,46 @@ func TestCheck_OutOfSpace(t *testing.T) {
 	require.ErrorContains(t, connected.Explain(full), "out of space")
 	other := errors.New("something else")
 	require.Equal(t, other, connected.Explain(other))
+}
+
+// The client's first three endpoints are gone, and its connection to the fourth hangs.
+func TestCheck_IgnoresDeadEndpoints(t *testing.T) {
+	t.Parallel()
+	settings := cluster.Settings{Settings: connect.Settings{Prefix: prefix}}
+	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
+
+	hung := faultproxy.New(t, etcd.Node(0).Address())
+	client := etcdtest.NewClient(t, []string{hung.Addr()})
+	require.Zero(t, settings.Check(t.Context(), client))
+
+	hung.Cut()
+	client.SetEndpoints(etcdtest.FreeAddress(t), etcdtest.FreeAddress(t), etcdtest.FreeAddress(t),
+		hung.Addr(), etcd.Node(0).Address())
+
+	// This is the monitor's time limit.
+	check := func() inspect.Etcd {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+
+		return settings.Check(ctx, client)
+	}
+
+	// Of three consecutive requests, at least one goes to the hung connection.
+	require.Eventually(t, func() bool { return check() == inspect.Etcd{} }, time.Minute, time.Millisecond)
+
+	// Both the monitor and members notice when etcd is full.
+	etcd.FillUp(t)
+	store, err := groups.Open(client, prefix, zaptest.NewLogger(t))
+	require.NoError(t, err)
+	defer store.Close()
+
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		for range 4 {
+			require.True(c, store.Session.NoSpace(t.Context()))
+		}
+
+		blocked := check().Blocked
+		require.NotNil(c, blocked)
+		require.Contains(c, blocked.What, "out of space")
+	}, time.Minute, time.Millisecond)
 }

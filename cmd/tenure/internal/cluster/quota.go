@@ -7,11 +7,11 @@ import (
 	"math"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -65,17 +65,16 @@ func TakeSample(
 		return Sample{}, err
 	}
 
-	// Any node will do. The client's Status method would open and authenticate a new connection.
-	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	status, err := etcdrpc.Status(ctx, client)
 	if err != nil {
 		return s, nil //nolint:nilerr // Some etcd releases answer only root. The quota is then unknown.
 	}
 
-	s.Used = status.GetDbSizeInUse()
-	s.Quota = max(0, status.GetDbSizeQuota())
+	s.Used = status.DbSizeInUse
+	s.Quota = max(0, status.DbSizeQuota)
 
 	// If etcd reports no quota, assume the default, unless the database has already outgrown it.
-	if status.GetDbSizeQuota() == 0 && status.GetDbSize() < defaultQuota {
+	if status.DbSizeQuota == 0 && status.DbSize < defaultQuota {
 		s.Quota = defaultQuota
 		s.QuotaAssumed = true
 	}

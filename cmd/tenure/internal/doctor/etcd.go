@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -27,12 +28,24 @@ const requestTimeout = 3 * time.Second
 
 // nodes examines each etcd node.
 func (e *examination) nodes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	endpoints := e.Client.Endpoints()
+	statuses := make([]*clientv3.StatusResponse, len(endpoints))
+	errs := make([]error, len(endpoints))
+
+	var requests sync.WaitGroup
+	for i, endpoint := range endpoints {
+		requests.Go(func() { statuses[i], errs[i] = e.Client.Status(ctx, endpoint) })
+	}
+
+	requests.Wait()
+
 	leaders := make(map[uint64]bool)
-	for _, endpoint := range e.Client.Endpoints() {
-		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
-		status, err := e.Client.Status(bounded, endpoint)
-		cancel()
-		if err != nil {
+	for i, endpoint := range endpoints {
+		status := statuses[i]
+		if err := errs[i]; err != nil {
 			e.advise(inspect.Warning, endpoint, "does not respond: "+err.Error(),
 				advice.Text("Clients use the other nodes."), inspect.EtcdStatus())
 			continue

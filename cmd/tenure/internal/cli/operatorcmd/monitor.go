@@ -153,5 +153,5 @@ func monitorGroups(ctx context.Context, a *cli.App, f monitorFlags, served *stat
 }
 
 func newPulse(a *cli.App, store *groups.Store) *monitor.Pulse {
-	return monitor.NewPulse(func(ctx context.Context) inspect.Etcd { return a.Etcd.Check(ctx, store.Session.Client) })
+	return monitor.NewPulse(a.Etcd.NewChecker(store.Session.Client).Check)
 }

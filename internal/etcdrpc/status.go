@@ -1,0 +1,34 @@
+package etcdrpc
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// probeCopiesAfter is how long a probe waits for one node before it asks others. A member waits only twice as long for
+// the alarms.
+const probeCopiesAfter = 250 * time.Millisecond
+
+// Probe is [Hedge] for a rare request that examines the cluster and changes nothing. Without copies, one hung node
+// would use up its time.
+func Probe[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
+	response, _, err := Hedge(ctx, func(ctx context.Context) error { return retry.Sleep(ctx, probeCopiesAfter) }, send)
+	return response, err
+}
+
+// Status returns the status of any node that the client is connected to, which includes the cluster's alarms. The
+// client's own method needs an endpoint, whose node may be down or long gone, and opens a new connection.
+func Status(ctx context.Context, client *clientv3.Client) (*clientv3.StatusResponse, error) {
+	nodes := pb.NewMaintenanceClient(ConnectionOf(client))
+	status, err := Probe(ctx, func(ctx context.Context) (*pb.StatusResponse, error) {
+		return nodes.Status(ctx, &pb.StatusRequest{}, grpc.WaitForReady(true))
+	})
+
+	return (*clientv3.StatusResponse)(status), err
+}
