@@ -93,7 +93,7 @@ func checkpointResetCommand(a *cli.App) *cobra.Command {
 	f.define(flags)
 	f.defineNoOffset(flags)
 	flags.BoolVar(&f.all, "all", false, allUsage)
-	flags.BoolVar(&f.ifNew, "if-new", false, "create an event hub's group at the position, or do nothing if it has started")
+	flags.BoolVar(&f.ifNew, "if-new", false, "create an event hub's group, or do nothing if it has started")
 	flags.StringVar(&f.to, "to", "",
 		"`position` after which to continue: earliest, latest, a time (RFC 3339), sequence:N or offset:TEXT")
 	flags.BoolVar(&f.reapply, "reapply", false,
