@@ -21,8 +21,8 @@ import (
 
 // Options configures [Connect].
 type Options struct {
-	// Logger logs why Connect is waiting, endpoint changes, and rejections by etcd. It is not passed on to members.
-	// Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
+	// Logger logs why Connect is waiting, endpoint changes, rejections by etcd, and an expiring client certificate.
+	// It is not passed on to members. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
 
 	// LookupEnv returns the value of a variable. Defaults to [os.LookupEnv].

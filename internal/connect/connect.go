@@ -61,6 +61,8 @@ type Connection struct {
 	failure atomic.Pointer[error]
 
 	warning sync.Once // see warn
+
+	expiryWarnings expiryWarnings // shared by all attempts of one Open
 }
 
 // Open connects to etcd. It checks that etcd responds within the dial timeout, that this user may read the prefix, and
@@ -71,9 +73,10 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 	}
 
 	settings.AuthFailures = cmp.Or(settings.AuthFailures, new(authfail.Log))
+	warnings := expiryWarnings{}
 
 	for {
-		c := &Connection{settings: settings, log: log}
+		c := &Connection{settings: settings, log: log, expiryWarnings: warnings}
 		err := c.connect(ctx)
 		if err == nil {
 			return c, nil
@@ -92,6 +95,8 @@ func (c *Connection) connect(ctx context.Context) error {
 	if err := c.loadTLS(); err != nil {
 		return err
 	}
+
+	c.checkCertificate(time.Now())
 
 	password, err := reloading(c.log, c.settings.password)
 	if err != nil {

@@ -41,6 +41,8 @@ type monitor struct {
 func (m *monitor) run(ctx context.Context) {
 	isLost := false
 	for ctx.Err() == nil {
+		m.conn.checkCertificate(time.Now())
+
 		// The nodes are listed only if nothing else calls for a probe. Without a connection, that would just time out.
 		mustProbe := isLost || time.Since(m.probedAt) > endpointInterval
 		if mustProbe || m.listNodes(ctx) {
