@@ -108,6 +108,7 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 		"problem: partition 11 is unowned: pod-2 is cordoned, pod-10 is leaving\n", // 3 is reserved, 4 is paused
 		`problem: corrupt record "/tenure/v1/local/orders/billing/ownership/11"`,
 		"warning: partition 0 is unowned: the group has no members\nStart the fleet.",
+		"If it is already running, it may be unable to connect to etcd",
 		"problem: partition 0 is failing: no database\n",
 		"To retry immediately:\n  tenure partition retry local/orders/billing 0\n",
 		"note: member pod-2 is cordoned by ann@laptop 1d05h ago: node goes (for another 1d05h)",
