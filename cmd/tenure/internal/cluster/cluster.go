@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 
@@ -32,6 +33,9 @@ type Settings struct {
 type Cluster struct {
 	// Client is the client. Close closes it.
 	Client *clientv3.Client
+
+	// Certificate is the client certificate at the time of Connect, or nil if there is none.
+	Certificate *x509.Certificate
 
 	settings Settings
 	revision int64            // etcd's revision when Connect checked it
@@ -77,6 +81,7 @@ func (c *Cluster) open(ctx context.Context, log *zap.Logger) (err error) {
 	}
 
 	c.Client = connection.Client
+	c.Certificate = connection.Certificate()
 	c.revision = connection.Revision
 
 	return nil

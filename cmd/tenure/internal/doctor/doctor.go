@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"crypto/x509"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -18,6 +19,9 @@ type Config struct {
 	Prefix  string // key prefix, without a trailing slash
 	User    string // etcd user; "" without a password
 	Private bool   // only this user can connect to the etcd
+
+	// Certificate is the client certificate of Client, or nil if it has none.
+	Certificate *x509.Certificate
 
 	// TTL is the TTL of the fleet's leases, or 0 for the default.
 	TTL time.Duration
@@ -53,6 +57,7 @@ func Examine(ctx context.Context, config Config) []inspect.Finding {
 		e.authentication(ctx)
 	}
 
+	e.certificate(time.Now())
 	e.permissions()
 	e.groups(ctx)
 

@@ -23,7 +23,8 @@ const doctorHelp = `Check etcd and all groups in it, and suggest a fix for each 
 For etcd, the command checks the version, space and alarms of each node, read and commit latency,
 which TTL outlasts an election or a restart, lease renewal, transaction limits, authentication, this
 user's permissions, and other programs' keys under the prefix. It also checks that etcd compacts its
-history, and counts checkpoints for 5 seconds to estimate when etcd would reach its quota.
+history, and counts checkpoints for 5 seconds to estimate when etcd would reach its quota. If it uses a
+client certificate, it prints when that expires.
 
 For each group, it reports a missing or inactive planner, unowned partitions and why they are
 unowned, handlers that fail or appear to hang, members whose check fails or whose partitions all
@@ -66,6 +67,7 @@ func runDoctor(ctx context.Context, a *cli.App, f *outputFlags, ttl, stale time.
 		findings = doctor.Examine(ctx, doctor.Config{
 			Client: connected.Client, Store: store, Prefix: a.Etcd.Prefix, User: connect.RedactUser(a.Etcd.User),
 			Private: a.Etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.Etcd.Check(ctx, connected.Client),
+			Certificate: connected.Certificate,
 		})
 
 		return ctx.Err()
