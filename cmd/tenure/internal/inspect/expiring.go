@@ -1,21 +1,27 @@
 package inspect
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // This file has the one definition of a partition that keeps losing events to retention.
 //
 // A partition is overtaken if, between two queries, its hub has dropped events after its checkpoint. That can happen
 // once to a healthy group, such as a new one that starts at the oldest event. It is expiring if that happens again much
-// later, and it has not come close to catching up in between. See decision 112.
+// later, and it has not come close to catching up in between.
+//
+// A client that checkpoints by count may have handled all the events that expire after its last checkpoint. So the
+// partition must also be known to be behind: its checkpoint has advanced in between, or it has long been stopped. See
+// decision 112.
 
 const (
-	// overtakenAgainAfter is the least time between the two.
+	// overtakenAgainAfter is the least time between the two, and for which a stop must have lasted.
 	overtakenAgainAfter = 10 * time.Minute
 
 	// expiringFor is how long a partition stays expiring without another loss. A hub may drop events only once an hour.
@@ -47,6 +53,16 @@ func RetentionOf(partition azeventhubs.PartitionProperties, generation string) R
 type expiry struct {
 	checkpoint, dropped int64 // at the previous query
 
+	isReset bool
+
+	// A reset to the earliest position, or to an expired one, means whatever the hub has when the fleet starts. If that
+	// is an hour later, the oldest events are no loss. But those that have arrived since the reset are, so excusedUpTo
+	// is the hub's last event when such a reset was first seen. Otherwise it is -1.
+	excusedUpTo int64
+
+	// The first and the last query that have found it stopped, see [isStopped]. Both are zero once it runs again.
+	stoppedFrom, stoppedUntil time.Time
+
 	// When it was first overtaken, and its checkpoint then.
 	overtakenAt         time.Time
 	overtakenCheckpoint int64
@@ -67,35 +83,90 @@ func (h *History) AddRetention(all map[string]Retention, now time.Time) {
 
 	for id, retained := range all {
 		c := h.last.Checkpoints[id]
-		number := c.Position.SequenceNumber()
-
-		switch e := h.expiries[id]; {
-		case !isAtRisk(c, retained):
+		if !isAtRisk(c, retained) {
 			delete(h.expiries, id)
-		case e == nil, number < e.checkpoint:
-			h.expiries[id] = &expiry{checkpoint: number, dropped: retained.Dropped}
-		default:
-			e.observe(number, retained.Dropped, h.last.Ownerships[id].OwnerID != "", now)
+			continue
 		}
+
+		e := h.expiries[id]
+		if e == nil || !e.continuesWith(c) {
+			e = newExpiry(c, retained)
+			h.expiries[id] = e
+		}
+
+		// After a restart, the monitor cannot tell whether a position had expired before its reset. If we excused it,
+		// the page for a forgotten pause would resolve for a whole retention.
+		if _, isPaused := h.last.Controls.Paused[id]; isPaused && e.checkpoint >= 0 {
+			e.excusedUpTo = -1
+		}
+
+		e.followStop(isStopped(h.last, id), now)
+		e.observe(c.Position.SequenceNumber(), retained.Dropped, now)
 	}
 }
 
-// isAtRisk reports whether a checkpoint marks a consumer's progress, and has not reached the newer half of the events.
+// isAtRisk reports whether a checkpoint marks a consumer's progress or a reset, and has not reached the newer half of
+// the events.
 func isAtRisk(c tenure.Checkpoint, retained Retention) bool {
 	at := c.Position
 	isOfHub := at.Generation() == "" || at.Generation() == retained.Generation
-	isProgress := at.HasSequenceNumber() && at.SequenceNumber() >= 0 && !c.State.Reset && !c.State.Finished
+	awaitsEvents := at.HasSequenceNumber() && (at.SequenceNumber() >= 0 || c.State.Reset) && !c.State.Finished
 
-	return isOfHub && isProgress && at.SequenceNumber()-retained.Dropped < retained.Last-at.SequenceNumber()
+	return isOfHub && awaitsEvents && at.SequenceNumber()-retained.Dropped < retained.Last-at.SequenceNumber()
 }
 
-func (e *expiry) observe(checkpoint, dropped int64, isOwned bool, now time.Time) {
-	isOvertaken := dropped > max(e.checkpoint, e.dropped)
+// isStopped reports whether a partition has no owner, or one that fails or has requested a delay. A slow call does not
+// count, because a worker that keeps up is reported as slow if it checkpoints by count.
+func isStopped(s *groups.Snapshot, id string) bool {
+	failure := s.Failures[id]
+	return s.Ownerships[id].OwnerID == "" || failure.Count > 0 || !failure.RetryAt.IsZero()
+}
+
+func newExpiry(c tenure.Checkpoint, retained Retention) *expiry {
+	e := &expiry{
+		checkpoint:  c.Position.SequenceNumber(),
+		dropped:     retained.Dropped,
+		isReset:     c.State.Reset,
+		excusedUpTo: -1,
+	}
+
+	if e.isReset && e.checkpoint <= retained.Dropped {
+		e.excusedUpTo = retained.Last
+	}
+
+	return e
+}
+
+// continuesWith reports whether a checkpoint is the previous one, or a consumer's progress since then. Neither a reset
+// nor the first checkpoint after it shows that a fleet is too slow.
+func (e *expiry) continuesWith(c tenure.Checkpoint) bool {
+	if c.State.Reset {
+		return e.isReset && c.Position.SequenceNumber() == e.checkpoint
+	}
+
+	return !e.isReset && c.Position.SequenceNumber() >= e.checkpoint
+}
+
+// followStop begins, extends or ends a stop. A stop outlasts a short ownership, or a crash loop would hide it.
+func (e *expiry) followStop(isStopped bool, now time.Time) {
+	switch {
+	case isStopped:
+		e.stoppedFrom = cmp.Or(e.stoppedFrom, now)
+		e.stoppedUntil = now
+	case now.Sub(e.stoppedUntil) > maxSilence:
+		e.stoppedFrom = time.Time{}
+		e.stoppedUntil = time.Time{}
+	}
+}
+
+func (e *expiry) observe(checkpoint, dropped int64, now time.Time) {
+	isOvertaken := dropped > max(e.checkpoint, e.dropped, e.excusedUpTo)
 	e.checkpoint = checkpoint
 	e.dropped = dropped
 
-	// A client that checkpoints by count may have handled all the events that expire after its last checkpoint.
-	isBehind := checkpoint > e.overtakenCheckpoint || !isOwned
+	// A healthy client may restart, or fail once, just when its hub drops events. So a stop counts only if it lasts.
+	staysStopped := e.stoppedUntil.Sub(e.stoppedFrom) >= overtakenAgainAfter
+	isBehind := checkpoint > e.overtakenCheckpoint || staysStopped
 
 	switch {
 	case !isOvertaken:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // reading is how a group reads a partition that gets 100 events a minute, and keeps them for six hours.
@@ -102,4 +103,98 @@ func TestExpiring_MakesRateOfGroupUnknown(t *testing.T) {
 	// The sum of the other partitions would say that the fleet has stopped.
 	assert.Equal(t, 1, v.Summary.Expiring)
 	assert.InDelta(t, UnknownRate, v.Rate, 0)
+}
+
+// firstExpiring plays ten hours of a hub that gets an event a minute, and has events 1001 to 1360 at first. It drops
+// events at an interval of that many minutes. The result is the minute in which partition 0 is first expiring, or -1.
+func firstExpiring(interval int64, fill func(s *groups.Snapshot, minute int64)) int64 {
+	var h History
+	for minute := range int64(600) {
+		s := groups.NewSnapshot(tenure.NewGroup("orders", "billing"), minute)
+		fill(s, minute)
+
+		now := time.Unix(60*minute, 0)
+		h.Add(s, now)
+		h.AddRetention(map[string]Retention{"0": {Dropped: 1000 + minute - minute%interval, Last: 1360 + minute}}, now)
+
+		if h.Observe(nil, now).Summary.Expiring > 0 {
+			return minute
+		}
+	}
+
+	return -1
+}
+
+func TestExpiring_StandingCheckpointNeedsLastingStop(t *testing.T) {
+	t.Parallel()
+	exits := func(s *groups.Snapshot) { delete(s.Ownerships, "0") }
+	reports := func(f groups.Failure) func(*groups.Snapshot) {
+		f.OwnerID = "a"
+		return func(s *groups.Snapshot) { s.Failures["0"] = f }
+	}
+
+	for name, test := range map[string]struct {
+		fault func(*groups.Snapshot)
+		every int64 // minutes; an hourly fault coincides with the hourly deletions
+		want  bool
+	}{
+		"keeps failing":       {reports(groups.Failure{Count: 1}), 1, true},
+		"keeps delaying":      {reports(groups.Failure{RetryAt: time.Unix(1, 0)}), 1, true},
+		"keeps crashing":      {exits, 2, true},
+		"is reported as slow": {reports(groups.Failure{Seconds: 3600}), 1, false},
+		"fails once an hour":  {reports(groups.Failure{Count: 1}), 60, false},
+		"restarts each hour":  {exits, 60, false},
+	} {
+		fill := func(s *groups.Snapshot, minute int64) {
+			s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
+			s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1000)}
+			if minute%test.every == 0 {
+				test.fault(s)
+			}
+		}
+
+		assert.Equal(t, test.want, firstExpiring(1, fill) >= 0, "%s, with steady deletions", name)
+		assert.Equal(t, test.want, firstExpiring(60, fill) >= 0, "%s, with hourly deletions", name)
+	}
+}
+
+func resetTo(at tenure.Position) tenure.Checkpoint {
+	return tenure.Checkpoint{PartitionID: "0", Position: at, State: tenure.CheckpointState{Reset: true}}
+}
+
+func TestExpiring_AfterResetWithoutFleet(t *testing.T) {
+	t.Parallel()
+	paused := map[string]groups.Control{"0": {}}
+
+	// The first event that arrives after the reset expires in minute 361.
+	for name, test := range map[string]struct {
+		to     tenure.Position
+		pauses map[string]groups.Control
+		minute int64
+	}{
+		"latest":           {tenure.At(1360), nil, 371},
+		"retained":         {tenure.At(1100), nil, 111},
+		"earliest":         {record.BeforeFirst(), nil, 371},
+		"earliest, paused": {record.BeforeFirst(), paused, 371},
+		"expired":          {tenure.At(5), nil, 371},
+		"expired, paused":  {tenure.At(5), paused, 11},
+	} {
+		assert.Equal(t, test.minute, firstExpiring(1, func(s *groups.Snapshot, _ int64) {
+			s.Checkpoints["0"] = resetTo(test.to)
+			s.Controls.Paused = test.pauses
+		}), name)
+	}
+}
+
+func TestExpiring_NotAtFirstCheckpointAfterReset(t *testing.T) {
+	t.Parallel()
+
+	// A client starts near the oldest event and gains on the hub, but stores no checkpoint for half an hour.
+	assert.Negative(t, firstExpiring(1, func(s *groups.Snapshot, minute int64) {
+		s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
+		s.Checkpoints["0"] = resetTo(tenure.At(1005))
+		if minute >= 30 {
+			s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1005 + minute*3/2)}
+		}
+	}))
 }
