@@ -52,7 +52,7 @@ groups:
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#events-expire
           summary: "{{ $labels.group }} keeps losing events"
-          description: Its stream deletes them before they are handled. Raise the retention, and then add consumers.
+          description: Its stream deletes them before they are handled. Raise the retention, then fix or add consumers.
       - alert: TenureFleetCutOff
         # A member that has left, as at the end of a job, has no tenure_member_ready.
         expr: >-

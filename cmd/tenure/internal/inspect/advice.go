@@ -67,8 +67,11 @@ func (t target) restart() advice.Advice {
 }
 
 // remedy returns what to do about partitions in a failing state.
-func (c Condition) remedy(t target, now time.Time) []advice.Advice {
-	const safe = "No failing event is lost. "
+func (c Condition) remedy(t target, isExpiring bool, now time.Time) []advice.Advice {
+	safe := "No failing event is lost. "
+	if isExpiring {
+		safe = ""
+	}
 
 	var all []advice.Advice
 	switch {

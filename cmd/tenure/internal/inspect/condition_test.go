@@ -56,6 +56,16 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 	}
 }
 
+func TestCondition_PromisesNoSafetyWhileEventsExpire(t *testing.T) {
+	t.Parallel()
+	v := New(failingOn(groups.Failure{OwnerID: "b", Count: 1}))
+	v.markExpiring(map[string]bool{"7": true})
+
+	findings := fmt.Sprint(v.Of(v.Partitions[0], time.Now()))
+	require.Contains(t, findings, "To retry immediately")
+	require.NotContains(t, findings, "No failing event is lost")
+}
+
 func TestCondition_SlowKeyIsNoFailure(t *testing.T) {
 	t.Parallel()
 	s := failingOn(groups.Failure{OwnerID: "b", Limit: groups.LimitSkew, Key: "m0"})
