@@ -184,6 +184,20 @@ func TestPage_ShowsPlanner(t *testing.T) {
 	b.Shows("#changes", "billing-3 is the planner")
 }
 
+func TestPage_ShowsOwnLimit(t *testing.T) {
+	f, b, _, _ := start(t, 8)
+	b.Run(`location.hash = "#/`+group+`"`, nil)
+
+	f.put("control/stuck-after", map[string]any{"seconds": 26 * 3600})
+	b.Shows("#sums", "1d02h")
+
+	f.put("control/stuck-after", map[string]any{"never": true})
+	b.Shows("#sums", "never")
+
+	f.remove("control/stuck-after")
+	b.Await(`!document.querySelector("#sums").innerText.includes("Stuck-after limit")`)
+}
+
 // Failing groups come first. Groups without members come last, without an alarm. Names wrap only after punctuation, and
 // a long version does not push a member's state out of view.
 func TestPage_OrdersAndWrapsGroupList(t *testing.T) {

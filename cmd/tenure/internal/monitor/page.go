@@ -195,6 +195,10 @@ type content struct {
 	Changes    []inspect.Change  `json:"changes,omitempty"`
 	Findings   []inspect.Finding `json:"findings,omitempty"` // without notes
 	Names      map[string]string `json:"names,omitempty"`    // by owner ID, if they differ from it
+
+	// The group's own limit, if it has one.
+	StuckAfterSeconds int64 `json:"stuck_after_seconds,omitempty"`
+	NeverStuck        bool  `json:"never_stuck,omitempty"`
 }
 
 type groupRow struct {
@@ -289,6 +293,12 @@ func (c *content) addDetails(live inspect.Live, at time.Time) {
 	c.Rate = live.Rate
 	c.Changes = live.Changes
 	c.Names = live.Names.With(ownersIn(live.Changes)...).All()
+
+	if limit := live.Snapshot.Controls.StuckAfter; limit == groups.NeverStuck {
+		c.NeverStuck = true
+	} else {
+		c.StuckAfterSeconds = int64(limit / time.Second)
+	}
 
 	c.Members = lists.Map(live.Members, func(m inspect.MemberView) memberRow {
 		return memberRow{MemberView: m, State: m.StateWords()}

@@ -317,6 +317,7 @@ for (const n of [1, 2, 5, 10]) {
 
 let summary = null; // of the group; null if it does not exist
 let rate = -1; // of the group
+let limit = ""; // the group's own, in words
 const showSummary = () => {
   const g = summary ?? { partitions: 0, owned: 0, members: 0, clients: 0, lag: -1 };
   const oldest = Math.min(...[...partitions.rows.values()].filter((e) => !e.record.ended).map((e) => written(e.record)).filter(Boolean));
@@ -337,7 +338,8 @@ const showSummary = () => {
       [g.unowned ? "Unowned" : "Waiting", count(parts.waiting), g.unowned > 0], ["Failed", count(failed), failed > 0]);
   }
   if (g.stuck > 0) values.splice(1, 0, ["Stuck", count(g.stuck), true]);
-  if (g.expiring > 0) values.splice(1, 0, ["Losing events", count(g.expiring), true]);
+  if (g.expiring > 0) values.splice(1, 0, ["Partitions losing events", count(g.expiring), true]);
+  if (limit) values.push(["Stuck-after limit", limit]);
   $("#progress").hidden = !g.job;
   for (const bar of $("#progress").children) bar.style.flexGrow = parts[bar.className];
   $("#sums").replaceChildren(...values.map(([title, text, bad]) =>
@@ -437,6 +439,7 @@ const receive = (m, first) => {
   if (group === null) return groups.set(m.groups ?? []);
   const all = m.partitions ?? [], changed = m.changes ?? [];
   [summary, rate] = [m.group ?? null, m.rate];
+  limit = m.never_stuck ? "never" : duration(m.stuck_after_seconds);
   for (const id of (m.members ?? []).map((member) => member.owner_id)) names.delete(id);
   for (const [id, name] of Object.entries(m.names ?? {})) if (!names.has(id)) names.set(id, name); // Former owners keep their names.
   showFindings($("#findings"), m.findings ?? []);
