@@ -255,6 +255,15 @@ func (f *fleet) stopEtcd() {
 	}
 }
 
+func (f *fleet) stopEtcdFor(d time.Duration) {
+	f.stopEtcd()
+	pass(d)
+
+	for _, link := range f.links {
+		link.Heal()
+	}
+}
+
 func (f *fleet) snapshot() *groups.Snapshot {
 	s, err := f.operator.Read(f.t.Context(), f.lag.group())
 	require.NoError(f.t, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,8 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // These are the situations of the table in docs/operations.md. Each writes its metrics, and what the alerts must make
@@ -38,6 +41,12 @@ const (
 	flushTime = 10 * time.Minute
 	ackWait   = flushTime + time.Minute
 
+	nightly   = 26 * time.Hour // a limit that no situation reaches
+	retention = 10 * time.Minute
+
+	// lossPagesWithin is the time from a stop until the page for its second loss.
+	lossPagesWithin = retention + 15*time.Minute
+
 	critical = `ALERTS{severity="critical",alertstate="firing"}`
 )
 
@@ -46,6 +55,7 @@ var (
 
 	anyStream  = []lagSource{lagByMonitor, lagByOwners, lagUnknown}
 	onlyHub    = []lagSource{lagByMonitor}
+	withLag    = []lagSource{lagByMonitor, lagByOwners}
 	withoutHub = []lagSource{lagByOwners, lagUnknown}
 	withOwnLag = []lagSource{lagByOwners}
 	withoutLag = []lagSource{lagUnknown}
@@ -91,6 +101,15 @@ func staysQuiet(t *testing.T, name string, streams []lagSource, play func(f *fle
 	situation(t, name, streams, func(f *fleet, dir string) {
 		play(f)
 		f.passWithoutProblems(30 * time.Minute)
+		f.writeRuleTest(dir, "last_over_time("+critical+"[1d])")
+	})
+}
+
+// goesUnnoticed plays a fault that the limits of the alerts admit to. No critical alert fires until play returns.
+func goesUnnoticed(t *testing.T, name string, play func(f *fleet)) {
+	t.Helper()
+	situation(t, name, onlyHub, func(f *fleet, dir string) {
+		play(f)
 		f.writeRuleTest(dir, "last_over_time("+critical+"[1d])")
 	})
 }
@@ -324,7 +343,7 @@ func TestSituations_Operations(t *testing.T) {
 
 	staysQuiet(t, "a paused group", anyStream, func(f *fleet) {
 		f.warmUp()
-		require.NoError(f.t, admin.Pause(f.t.Context(), f.operator, f.snapshot(), groups.Control{}, brokerPartitions...))
+		f.pause()
 
 		f.passWithoutProblems(15 * time.Minute)
 		f.stop("a", "b")
@@ -402,6 +421,12 @@ func TestSituations_Retention(t *testing.T) {
 		f.runSDKClientAt(2)
 	})
 
+	pages(t, "an SDK client loses 5 percent", onlyHub, 40*time.Minute, func(f *fleet) {
+		f.publishEvery(time.Second)
+		f.publishAndRetain(150)
+		f.runSDKClientAt(19)
+	})
+
 	staysQuiet(t, "a new group starts at the oldest event", anyStream, func(f *fleet) {
 		f.broker.publish(1000)
 		f.publishAndRetain(1000)
@@ -410,7 +435,211 @@ func TestSituations_Retention(t *testing.T) {
 	})
 }
 
+func TestSituations_StoppedGroupLosesEvents(t *testing.T) {
+	pages(t, "calls keep failing within the limit", onlyHub, lossPagesWithin, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+		f.consume(failsFromBadEvent(), "a")
+	})
+
+	pages(t, "an archiver never flushes within the limit", onlyHub, lossPagesWithin, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+		f.runFor(warmUp)
+		f.consume(archiver(func(*consumer.Receiver[int64]) {}), "a")
+	})
+
+	pages(t, "endless RetryAfter", onlyHub, lossPagesWithin, func(f *fleet) {
+		f.retain(retention, busy)
+		f.consume(atBadEvent(func(context.Context) error { return tenure.RetryAfter(time.Minute, errDown) }), "a")
+	})
+
+	pages(t, "a forgotten pause", onlyHub, lossPagesWithin, func(f *fleet) {
+		f.retain(retention, busy)
+		f.runFor(warmUp)
+		f.pause()
+	})
+
+	for name, to := range map[string]tenure.Position{"an event": tenure.At(5), "earliest": record.BeforeFirst()} {
+		pages(t, "a forgotten pause and a reset to "+name, onlyHub, lossPagesWithin, func(f *fleet) {
+			f.retain(retention, busy)
+			f.runFor(warmUp)
+			f.pause()
+			f.reset(to)
+		})
+	}
+
+	pages(t, "a new group's fleet never comes", onlyHub, lossPagesWithin, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+
+		pass(warmUp)
+		f.reset(f.broker.get().last())
+	})
+
+	pages(t, "an SDK client dies within the limit", onlyHub, lossPagesWithin, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+		client := f.runCountingClient(10)
+
+		pass(warmUp)
+		client.exit()
+	})
+
+	pages(t, "a dead fleet, and hourly deletions", onlyHub, 2*time.Hour, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, time.Hour)
+		f.runFor(warmUp)
+	})
+}
+
+func TestSituations_OldCheckpointIsNoLoss(t *testing.T) {
+	staysQuiet(t, "an SDK client checkpoints less often than the retention", onlyHub, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+		f.runCountingClient(180)
+		pass(retention)
+	})
+
+	staysQuiet(t, "such a client restarts", onlyHub, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+		client := f.runCountingClient(1000)
+
+		pass(3 * retention)
+		client.exit()
+		pass(45 * time.Second)
+
+		// Its count starts over, so no checkpoint is due.
+		f.startSDKClient(func(brokerState) (int64, bool) { return 0, false })
+	})
+
+	staysQuiet(t, "such a worker fails once", onlyHub, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+		f.runFor(time.Minute)
+
+		failure := time.After(3 * retention)
+		worker := func(ctx context.Context, _ *balancer.Partition) error {
+			select {
+			case <-failure:
+				return errDown
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+
+		f.start([]string{"a"}, func(client *clientv3.Client, options balancer.Options) (program, error) {
+			return balancer.New(client, f.lag.group(), balancer.Fixed(brokerPartitions...), worker, &options)
+		})
+		pass(4 * retention)
+	})
+
+	staysQuiet(t, "a pause within the retention", onlyHub, func(f *fleet) {
+		f.retainAnHour()
+		f.runFor(warmUp)
+		f.pause()
+	})
+
+	staysQuiet(t, "a periodic consumer within the retention", withLag, func(f *fleet) {
+		f.setLimit(nightly)
+		f.retainAnHour()
+		f.runFor(time.Minute)
+
+		pass(58 * time.Minute)
+		f.consume(takes(0), "a")
+	})
+
+	staysQuiet(t, "the start of a compacted stream jumps", withLag, func(f *fleet) {
+		f.retain(30*time.Second, 5*time.Minute)
+		f.consume(takes(0), "a")
+	})
+}
+
+func TestSituations_StartOnOldHub(t *testing.T) {
+	staysQuiet(t, "a new archiver", withLag, func(f *fleet) {
+		f.retainAnHour()
+		f.consume(archiver(func(r *consumer.Receiver[int64]) { r.AckAll() }), "a")
+	})
+
+	for name, to := range map[string]tenure.Position{"an expired event": tenure.At(5), "earliest": record.BeforeFirst()} {
+		staysQuiet(t, "a reset to "+name, withLag, func(f *fleet) {
+			f.retainAnHour()
+			f.runFor(warmUp)
+			f.reset(to)
+			f.consume(takes(8*time.Second), "a")
+		})
+
+		staysQuiet(t, "a new group's fleet comes late to "+name, onlyHub, func(f *fleet) {
+			f.setLimit(nightly)
+			f.retainAnHour()
+			f.reset(to)
+
+			pass(40 * time.Minute)
+			f.consume(takes(8*time.Second), "a")
+		})
+	}
+}
+
+// These are the reasons for the advice to keep a limit well below the retention.
+func TestSituations_LimitAndRetention(t *testing.T) {
+	goesUnnoticed(t, "an SDK client hangs, with a limit above the retention", func(f *fleet) {
+		f.setLimit(nightly)
+		f.retain(retention, busy)
+		client := f.runCountingClient(10)
+
+		pass(warmUp)
+		client.isHung.Store(true)
+		pass(4 * retention)
+	})
+
+	pages(t, "an SDK client hangs, with a limit below the retention", onlyHub, 21*time.Minute, func(f *fleet) {
+		f.setLimit(20 * time.Minute)
+		f.retain(time.Hour, busy)
+		client := f.runCountingClient(10)
+
+		pass(warmUp)
+		client.isHung.Store(true)
+	})
+
+	goesUnnoticed(t, "an SDK client is dead, within the limit and the retention", func(f *fleet) {
+		f.setLimit(nightly)
+		f.retainAnHour()
+		client := f.runCountingClient(10)
+
+		pass(warmUp)
+		client.exit()
+		pass(50 * time.Minute)
+	})
+
+	goesUnnoticed(t, "a periodic consumer loses 8 minutes before each run", func(f *fleet) {
+		f.setLimit(65 * time.Minute)
+		f.retain(51*time.Minute, busy)
+		f.runFor(time.Minute)
+
+		for range 2 {
+			pass(59 * time.Minute)
+			f.runFor(time.Minute)
+		}
+	})
+}
+
 func TestSituations_OwnLimits(t *testing.T) {
+	staysQuiet(t, "a rollout between calls of 12 minutes within the stall limit", anyStream, func(f *fleet) {
+		f.stallLimit = 2 * time.Hour
+		f.publishEvery(busy)
+		finishesCalls := func(client *clientv3.Client, options balancer.Options) (program, error) {
+			options.DrainTimeout = 15 * time.Minute
+			stream := consumer.Poll(f.broker.source(f.lag), time.Second, f.broker.fetch)
+			return consumer.New(client, stream, takes(12*time.Minute), &consumer.Options{Options: options})
+		}
+
+		f.start([]string{"a"}, finishesCalls)
+		pass(15 * time.Minute)
+		f.start([]string{"b"}, finishesCalls)
+		f.stop("a")
+	})
+
 	staysQuiet(t, "calls of 12 minutes within the limit", anyStream, func(f *fleet) {
 		f.setLimit(30 * time.Minute)
 		f.publishEvery(busy)
@@ -456,6 +685,14 @@ func TestSituations_StallLimitExcusesNoFailure(t *testing.T) {
 		f.kill("a")
 	})
 
+	pages(t, "a job dies", withoutLag, pageWithin, func(f *fleet) {
+		f.stallLimit = 2 * time.Hour
+		f.runJob(2, partOf(time.Hour))
+
+		pass(warmUp)
+		f.kill("a")
+	})
+
 	pages(t, "a member keeps crashing", anyStream, pageWithin, func(f *fleet) {
 		f.stallLimit = 2 * time.Hour
 		f.warmUp()
@@ -496,6 +733,43 @@ func (f *fleet) publishAndRetain(retained int64) {
 	})
 }
 
+// retain makes the stream busy. At each interval, it drops the events that are older than age.
+func (f *fleet) retain(age, interval time.Duration) {
+	f.publishEvery(busy)
+	f.every(interval, func() {
+		f.broker.change(func(s *brokerState) { s.dropped = max(0, s.events-int64(age/busy)) })
+	})
+}
+
+// retainAnHour is retain for a stream that is already dropping events.
+func (f *fleet) retainAnHour() {
+	f.broker.publish(500)
+	f.retain(time.Hour, busy)
+	pass(time.Minute)
+}
+
+// runFor runs a healthy member for that time.
+func (f *fleet) runFor(d time.Duration) {
+	f.consume(takes(0), "a")
+	pass(d)
+	f.stop("a")
+}
+
+// pause is "tenure partition pause --all".
+func (f *fleet) pause() {
+	require.NoError(f.t, admin.Pause(f.t.Context(), f.operator, f.snapshot(), groups.Control{}, brokerPartitions...))
+}
+
+// reset writes the checkpoints of "tenure checkpoint reset --all", or for a new group those of --if-new.
+func (f *fleet) reset(to tenure.Position) {
+	for _, id := range brokerPartitions {
+		since := f.snapshot()
+		c, err := edit.Reset(since, edit.NewRequest(id, "operator"), to, false)
+		require.NoError(f.t, err)
+		require.NoError(f.t, f.operator.RewriteCheckpoints(f.t.Context(), since, []tenure.Checkpoint{c}, nil))
+	}
+}
+
 // addGroupsOfHub shows the monitor many groups of another team, which raise no alerts themselves.
 func (f *fleet) addGroupsOfHub(name string) {
 	for i := range 14 {
@@ -525,34 +799,75 @@ func (f *fleet) runSDKClient() { f.runSDKClientAt(math.MaxInt32) }
 
 // runSDKClientAt is runSDKClient for a client that handles at most that many events between two renewals.
 func (f *fleet) runSDKClientAt(speed int64) {
+	position := f.broker.get().events - 1
+
+	f.startSDKClient(func(s brokerState) (int64, bool) {
+		before := position
+		position = max(position, min(s.events-1, max(position, s.dropped-1)+speed))
+
+		return position, position > before
+	})
+}
+
+// runCountingClient runs an SDK client that keeps up. It checkpoints at its start, and then after that many events.
+func (f *fleet) runCountingClient(count int64) *sdkClient {
+	var due int64
+
+	return f.startSDKClient(func(s brokerState) (int64, bool) {
+		if s.events < due {
+			return 0, false
+		}
+
+		due = s.events + count
+		return s.events - 1, true
+	})
+}
+
+// sdkClient is a running SDK client.
+type sdkClient struct {
+	isHung atomic.Bool // it only renews its claims
+	exit   func()
+}
+
+// startSDKClient starts a client that calls next after each renewal, for the checkpoint of all partitions.
+func (f *fleet) startSDKClient(next func(brokerState) (checkpoint int64, isDue bool)) *sdkClient {
 	ctx := context.WithoutCancel(f.t.Context())
 	client, _ := f.connect()
 	store, err := etcdstore.NewCheckpointStore(ctx, client, &etcdstore.CheckpointStoreOptions{Clock: testkit.Clock()})
 	require.NoError(f.t, err)
-	f.t.Cleanup(func() { require.NoError(f.t, store.Close(ctx)) })
 
 	var owned []tenure.Ownership
 	for _, id := range brokerPartitions {
 		owned = append(owned, tenure.Ownership{Group: hubGroup, PartitionID: id, OwnerID: "processor"})
 	}
 
-	position := f.broker.get().last()
-	f.every(busy, func() {
+	sdk := new(sdkClient)
+	round := func() {
 		if owned, err = store.ClaimOwnership(ctx, owned); err != nil {
 			f.t.Error(err)
 		}
 
-		s := f.broker.get()
-		last := tenure.At(min(s.events-1, max(position.SequenceNumber(), s.dropped-1)+speed))
-		if last.SequenceNumber() <= position.SequenceNumber() {
+		number, isDue := next(f.broker.get())
+		if !isDue || sdk.isHung.Load() {
 			return
 		}
 
-		position = last
 		for _, id := range brokerPartitions {
-			assert.NoError(f.t, store.UpdateCheckpoint(ctx, tenure.Checkpoint{Group: hubGroup, PartitionID: id, Position: last}))
+			c := tenure.Checkpoint{Group: hubGroup, PartitionID: id, Position: tenure.At(number)}
+			assert.NoError(f.t, store.UpdateCheckpoint(ctx, c))
 		}
+	}
+
+	sdk.exit = background.Start(f.t.Context(), func(running context.Context) {
+		for background.Pause(running, busy) {
+			round()
+		}
+
+		assert.NoError(f.t, store.Close(ctx))
 	})
+	f.t.Cleanup(sdk.exit)
+
+	return sdk
 }
 
 func takes(d time.Duration) consumer.Handler[int64] {

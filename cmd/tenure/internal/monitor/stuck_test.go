@@ -94,6 +94,28 @@ func TestStuck_NotIfRetryWaitsBehindLongPart(t *testing.T) {
 	})
 }
 
+// This is one of the limits of the alerts in docs/operations.md.
+func TestStuck_IfOutageOfEtcdRestartsLongPart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, lagUnknown)
+		f.stallLimit = 2 * time.Hour
+		f.runJob(1, partOf(time.Hour))
+
+		pass(20 * time.Minute)
+		f.requireStuck(0)
+
+		// The member loses its lease. The part starts over, and its stall limit no longer counts.
+		f.stopEtcdFor(30 * time.Second)
+		pass(50 * time.Minute)
+		f.requireStuck(1)
+
+		// The group's own limit does.
+		f.setLimit(2 * time.Hour)
+		pass(time.Minute)
+		f.requireStuck(0)
+	})
+}
+
 func TestStuck_AllowsForEndlessAckWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The program states "forever", and both Poll's interval and a stall limit come on top of that.
