@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -12,7 +14,7 @@ func TestGroupStuckAfter_SetsAndRemovesLimit(t *testing.T) {
 	const group = "/tenure/v1/local/orders/nightly/"
 
 	// The limit is set before the group's first run.
-	s.operate("group stuck-after orders/nightly 26h").require(t, exitOK, "the group is new")
+	s.operate("group stuck-after local/orders/nightly 26h").require(t, exitOK, "the group is new")
 	s.put(group+"checkpoint/0", `{"sequence_number":7}`)
 	require.Contains(t, s.operate("group show orders/nightly").stdout, "stuck after 26h")
 
@@ -24,6 +26,26 @@ func TestGroupStuckAfter_SetsAndRemovesLimit(t *testing.T) {
 	require.Contains(t, s.operate("group show orders/nightly").stdout, "The default limit applies")
 	s.operate("group stuck-after orders/nightly default").require(t, exitOK)
 	require.NotContains(t, s.operate("group show orders/nightly").stdout, "limit")
+}
+
+func TestGroupStuckAfter_CreatesNoSecondGroup(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	const group = "example.servicebus.windows.net/orders/export"
+
+	// Before the first run, a short name does not tell which group is meant.
+	s.operate("group stuck-after orders/export 26h").require(t, exitUsage, "needs its full name")
+	s.operate("group stuck-after Orders/Export 26h").require(t, exitUsage, "needs its full name")
+
+	// The guide's command works.
+	guide, err := os.ReadFile("../../docs/go.md")
+	require.NoError(t, err)
+	s.operate(string(regexp.MustCompile(`group stuck-after .* 26h`).Find(guide))).require(t, exitOK, "the group is new")
+
+	// The hub's group runs. It has the limit, and is the only one with its short name.
+	s.put("/tenure/v1/"+group+"/checkpoint/0", `{"sequence_number":7}`)
+	require.Contains(t, s.operate("group show "+group).stdout, "stuck after 26h")
+	s.operate("group stuck-after orders/export 27h").require(t, exitOK, "using group "+group)
 }
 
 func TestGroupStuckAfter_RejectsInvalidLimit(t *testing.T) {

@@ -15,13 +15,18 @@ import (
 )
 
 const stuckAfterHelp = `Set how long a partition of the group may have work, but make no progress, before it pages. The
-monitor, "tenure top" and the alerts follow the limit immediately. The group need not exist yet.
-LIMIT is one of:
+monitor, "tenure top" and the alerts follow the limit immediately. LIMIT is one of:
 
   a duration  of at least 1m, such as 26h for a nightly consumer. For a client that checkpoints by
               count, use more than its longest time between two checkpoints
   never       for a one-off reader. It then does not page if it loses events either
   default     the monitor's --stuck-after, which is 5m unless you have changed it
+
+Keep the limit well below the stream's retention. It also delays the page for a dead fleet, and is
+all that reveals a hung SDK client.
+
+A group that has not run yet needs its full name: NAMESPACE/HUB/GROUP for an event hub, or
+local/STREAM/GROUP for a stream without a namespace.
 
 A Loop's ackWait, a batch's wait, the interval of Poll and a stall limit are added to it. A restart
 of the monitor starts its clocks over, so a long limit can page that much later.`
@@ -39,8 +44,16 @@ func groupStuckAfterCommand(a *cli.App) *cobra.Command {
 			set := func(s *groupScope) error { return s.setStuckAfter(limit) }
 			return withAnyGroup(command.Context(), a, args[0], func(s *groupScope) error {
 				return s.find(set, func([]*groups.Snapshot) error {
-					s.Log.Warn("the group is new; the limit applies to consumers with exactly this name, and those of an "+
-						"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
+					// A short name would create a local group. If a hub's was meant, that would get no limit, and the
+					// short name would then stand for both.
+					if isShortFor(s.called, s.group) {
+						return problem.Misuse(fmt.Sprintf("there is no group %q yet, so it needs its full name", s.called),
+							fmt.Sprintf("For an event hub, use NAMESPACE.servicebus.windows.net/%s. For a stream without "+
+								"a namespace, use %v.", s.called, s.group))
+					}
+
+					s.Log.Warn("the group is new; the limit applies to consumers with exactly this name",
+						zap.Stringer("group", s.group))
 					return set(s)
 				})
 			})
