@@ -685,6 +685,19 @@ func TestSituations_StallLimitExcusesNoFailure(t *testing.T) {
 		f.kill("a")
 	})
 
+	pages(t, "a fleet dies within its grace", anyStream, pageWithin, func(f *fleet) {
+		f.stallLimit = 2 * time.Hour
+		f.publishEvery(busy)
+		f.start([]string{"a"}, func(client *clientv3.Client, options balancer.Options) (program, error) {
+			options.Grace = 2 * time.Hour
+			stream := consumer.Poll(f.broker.source(f.lag), time.Second, f.broker.fetch)
+			return consumer.New(client, stream, takes(time.Hour), &consumer.Options{Options: options})
+		})
+
+		pass(warmUp)
+		f.kill("a")
+	})
+
 	pages(t, "a job dies", withoutLag, pageWithin, func(f *fleet) {
 		f.stallLimit = 2 * time.Hour
 		f.runJob(2, partOf(time.Hour))
