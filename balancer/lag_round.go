@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -18,10 +19,23 @@ const (
 	overdueLagFactor   = 2
 )
 
-// lagCall is how a run's latest call of Lag has ended. Only the current round uses it.
+// lagCall is how a partition's latest call of Lag has ended.
 type lagCall struct {
 	took     time.Duration // zero unless it succeeded
 	failedAt time.Time     // zero unless it failed
+}
+
+// lagCalls holds the latest call by partition. It outlasts the runs, because a dead broker also restarts its handlers.
+type lagCalls map[string]*lagCall
+
+// of returns the entries for exactly these runs.
+func (before lagCalls) of(runs []*handlerRun) lagCalls {
+	after := make(lagCalls, len(runs))
+	for _, r := range runs {
+		after[r.ID()] = cmp.Or(before[r.ID()], new(lagCall))
+	}
+
+	return after
 }
 
 // lagRound calls Lag once for each run.
@@ -39,24 +53,25 @@ type lagRound struct {
 }
 
 // callLags calls Lag for each run, and passes the result of each call to report.
-func (e *env) callLags(ctx context.Context, runs []*handlerRun, report func(error)) error {
+func (e *env) callLags(ctx context.Context, runs []*handlerRun, latest lagCalls, report func(error)) error {
 	round := &lagRound{interval: e.timing.lag, slots: make(chan struct{}, maxLagCalls)}
-	for _, r := range runs {
-		round.slowest = max(round.slowest, r.lagCall.took)
+	for _, call := range latest {
+		round.slowest = max(round.slowest, call.took)
 	}
 
 	// A round ends early if its calls keep failing. So those that have failed come last, and take turns.
 	runs = slices.SortedStableFunc(slices.Values(runs), func(a, b *handlerRun) int {
-		return a.lagCall.failedAt.Compare(b.lagCall.failedAt)
+		return latest[a.ID()].failedAt.Compare(latest[b.ID()].failedAt)
 	})
 
 	var calls errgroup.Group
 	for _, r := range runs {
-		release := round.acquire()
+		last := latest[r.ID()]
+		release := round.acquire(last)
 		calls.Go(func() error {
 			defer release()
 
-			err := round.call(ctx, r)
+			err := round.call(ctx, r, last)
 			report(err)
 
 			return err
@@ -67,9 +82,15 @@ func (e *env) callLags(ctx context.Context, runs []*handlerRun, report func(erro
 }
 
 // acquire waits for a slot, which is free again after release, or when the call is overdue.
-func (l *lagRound) acquire() (release func()) {
+func (l *lagRound) acquire(last *lagCall) (release func()) {
 	l.slots <- struct{}{}
 	free := sync.OnceFunc(func() { <-l.slots })
+
+	// Only others that have failed wait behind this call. If they time out because the source is overloaded, more calls
+	// would keep it so.
+	if !last.failedAt.IsZero() {
+		return free
+	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -96,7 +117,7 @@ func (l *lagRound) overdueAfter() time.Duration {
 	return max(l.interval/overdueLagFraction, overdueLagFactor*l.slowest)
 }
 
-func (l *lagRound) call(ctx context.Context, r *handlerRun) error {
+func (l *lagRound) call(ctx context.Context, r *handlerRun, last *lagCall) error {
 	// If Lag ignores its context, each remaining call would wait for its own timeout, and the last figures would stay
 	// published until all of them have.
 	if ctx.Err() != nil {
@@ -106,16 +127,16 @@ func (l *lagRound) call(ctx context.Context, r *handlerRun) error {
 
 	began := time.Now()
 	if err := r.updateLag(ctx); err != nil {
-		r.lagCall = lagCall{failedAt: time.Now()}
+		*last = lagCall{failedAt: time.Now()}
 		return err
 	}
 
-	r.lagCall = lagCall{took: time.Since(began)}
+	*last = lagCall{took: time.Since(began)}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.slowest = max(l.slowest, r.lagCall.took)
+	l.slowest = max(l.slowest, last.took)
 	l.hasSucceeded = true
 
 	return nil
