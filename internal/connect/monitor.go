@@ -148,12 +148,20 @@ func (m *monitor) chooseEndpoints(ctx context.Context) {
 			zap.Strings("advertised", m.advertised))
 	}
 
-	// If only other clusters respond, ours was replaced. Excluding them could leave the client without endpoints. So we
-	// start over with the configured ones, and the next listing sets the cluster ID.
+	// If only other clusters respond, ours was replaced, as by a restore. Excluding them could leave the client without
+	// endpoints. So we start over with the configured ones, and the next listing sets the cluster ID.
 	if !slices.Contains(slices.Collect(maps.Values(clusters)), m.clusterID) {
 		m.clusterID = 0
-		m.advertised = nil
 		clear(m.nodeAt)
+
+		// If the process has outlived the configured endpoints, it has only those that it has discovered.
+		responds := func(endpoint string) bool { return clusters[endpoint] != 0 }
+		if !slices.ContainsFunc(configured, responds) && slices.ContainsFunc(m.conn.Client.Endpoints(), responds) {
+			m.listNodes(ctx)
+			return
+		}
+
+		m.advertised = nil
 		clear(clusters)
 	}
 
@@ -168,6 +176,10 @@ func (m *monitor) chooseEndpoints(ctx context.Context) {
 func (m *monitor) usableEndpoints(clusters map[string]uint64, inUse []string) []string {
 	configured := m.conn.settings.Endpoints
 
+	// A node that we have not reached yet may have taken a removed one's place, behind a Service that does not route yet.
+	reached := slices.Collect(maps.Values(m.nodeAt))
+	hasReachedAll := !slices.ContainsFunc(m.voters, func(node uint64) bool { return !slices.Contains(reached, node) })
+
 	// A configured endpoint that is down stays in use, because it may come back. But if its node was removed, another
 	// service may get the address. It would receive our requests, and its TLS errors would count as etcd's rejections.
 	usable := slices.DeleteFunc(slices.Clone(configured), func(endpoint string) bool {
@@ -176,7 +188,9 @@ func (m *monitor) usableEndpoints(clusters map[string]uint64, inUse []string) []
 		}
 
 		node, isKnown := m.nodeAt[endpoint]
-		return isKnown && !slices.Contains(m.voters, node)
+		wasRemoved := isKnown && !slices.Contains(m.voters, node)
+
+		return wasRemoved && hasReachedAll
 	})
 
 	isDownOrForeign := func(endpoint string) bool { return clusters[endpoint] != m.clusterID }
