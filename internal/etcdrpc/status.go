@@ -27,7 +27,15 @@ func Probe[T any](ctx context.Context, send func(context.Context) (T, error)) (T
 func Status(ctx context.Context, client *clientv3.Client) (*clientv3.StatusResponse, error) {
 	nodes := pb.NewMaintenanceClient(ConnectionOf(client))
 	status, err := Probe(ctx, func(ctx context.Context) (*pb.StatusResponse, error) {
-		return nodes.Status(ctx, &pb.StatusRequest{}, grpc.WaitForReady(true))
+		status, err := nodes.Status(ctx, &pb.StatusRequest{}, grpc.WaitForReady(true))
+
+		// A node that is cut off from the others responds quickly, but has missed their alarms. Wait for a copy.
+		if err == nil && status.GetLeader() == 0 {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+
+		return status, err //nolint:wrapcheck // The callers only need to know that there is no status.
 	})
 
 	return (*clientv3.StatusResponse)(status), err

@@ -16,9 +16,11 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -147,4 +149,36 @@ func TestCheck_IgnoresDeadEndpoints(t *testing.T) {
 		require.NotNil(c, blocked)
 		require.Contains(c, blocked.What, "out of space")
 	}, time.Minute, time.Millisecond)
+}
+
+// A follower is cut off from its peers, and then etcd fills up.
+func TestCheck_IgnoresStatusOfIsolatedFollower(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It starts three processes, and waits for an election timeout.
+	t.Parallel()
+
+	etcd := etcdtest.StartProcesses(t, 3, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
+	client := etcd.Client(t)
+	leader := etcd.Leader()
+	follower := (leader + 1) % 3
+
+	etcd.Isolate(follower)
+	require.Eventually(t, func() bool {
+		status, err := client.Status(t.Context(), etcd.Endpoints()[follower])
+		return err == nil && status.Leader == 0
+	}, time.Minute, 50*time.Millisecond)
+
+	_, err := etcdtest.NewClient(t, etcd.Endpoints()[leader:leader+1]).Put(t.Context(), "x", strings.Repeat("x", 512<<10))
+	require.ErrorContains(t, err, "space")
+
+	// One of three consecutive requests goes to that follower.
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+
+		for range 3 {
+			status, err := etcdrpc.Status(ctx, client)
+			require.NoError(c, err)
+			require.NotNil(c, cluster.AlarmIn(status))
+		}
+	}, time.Minute, 50*time.Millisecond)
 }

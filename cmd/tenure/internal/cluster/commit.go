@@ -22,14 +22,15 @@ type commitProbe struct {
 	client *clientv3.Client
 	prefix string
 
-	isReadOnly   bool
-	authRevision uint64    // from before the latest denied write, or 0
-	quietUntil   time.Time // set if only root may ask for that revision, as in older releases
+	isReadOnly      bool
+	isDenialCurrent bool      // no user or role is known to have changed since
+	authRevision    uint64    // from before the latest denied write, or 0
+	quietUntil      time.Time // set if only root may ask for that revision, as in older releases
 }
 
-// send returns once etcd has committed a request, even one that it has denied. It updates isReadOnly.
+// send returns once etcd has committed one request, even one that it has denied. It updates isReadOnly.
 func (p *commitProbe) send(ctx context.Context) error {
-	if !p.isReadOnly {
+	if !p.isDenialCurrent {
 		return p.tryWrite(ctx)
 	}
 
@@ -42,18 +43,15 @@ func (p *commitProbe) send(ctx context.Context) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
 		p.quietUntil = time.Now().Add(deniedFor)
-		return p.tryWrite(ctx)
+		p.isDenialCurrent = false
 	case err != nil:
 		return err
-	case status.Enabled && status.AuthRevision == p.authRevision:
-		return nil
+	case !status.Enabled, status.AuthRevision != p.authRevision:
+		// The write is left to the next call, because the caller judges the time of a single commit.
+		p.authRevision = status.AuthRevision
+		p.isDenialCurrent = false
 	}
 
-	if err := p.tryWrite(ctx); err != nil {
-		return err
-	}
-
-	p.authRevision = status.AuthRevision
 	return nil
 }
 
@@ -66,6 +64,8 @@ func (p *commitProbe) tryWrite(ctx context.Context) error {
 	}
 
 	p.isReadOnly = isDenied
+	p.isDenialCurrent = isDenied
+
 	return nil
 }
 

@@ -55,12 +55,12 @@ func newReadOnlyMonitor(t *testing.T) *readOnlyMonitor {
 	return m
 }
 
-// requireQuiet requires that only the first two checks are logged, and that each later one still times a commit.
+// requireQuiet requires that only the first three checks can be logged, and that each later one still times a commit.
 func (m *readOnlyMonitor) requireQuiet() {
 	m.t.Helper()
 	denials := func() int { return m.etcdLog.FilterMessage("failed to apply request").Len() }
 
-	for range 2 {
+	for range 3 {
 		require.True(m.t, m.Check(m.t.Context()).ReadOnly)
 	}
 
@@ -94,8 +94,9 @@ func TestChecker_ReadOnlyUserIsQuietAndNoticesChanges(t *testing.T) {
 	m := newReadOnlyMonitor(t)
 	m.requireQuiet()
 
-	// The user may write for a while.
+	// The user may write for a while. Each check makes one commit, so the second one finds out.
 	m.grant(clientv3.PermissionType(clientv3.PermReadWrite))
+	require.True(t, m.Check(t.Context()).ReadOnly)
 	require.False(t, m.Check(t.Context()).ReadOnly)
 
 	m.grant(clientv3.PermissionType(clientv3.PermRead))
