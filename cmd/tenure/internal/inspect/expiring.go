@@ -110,10 +110,13 @@ func (h *History) AddRetention(all map[string]Retention, now time.Time) {
 func isAtRisk(c tenure.Checkpoint, retained Retention) bool {
 	at := c.Position
 	isOfHub := at.Generation() == "" || at.Generation() == retained.Generation
-	awaitsEvents := at.HasSequenceNumber() && (at.SequenceNumber() >= 0 || c.State.Reset) && !c.State.Finished
+	awaitsEvents := at.HasSequenceNumber() && !c.State.Finished
 
 	return isOfHub && awaitsEvents && at.SequenceNumber()-retained.Dropped < retained.Last-at.SequenceNumber()
 }
+
+// isReset reports whether a checkpoint is a start instead of progress: an operator's, or that of "--start earliest".
+func isReset(c tenure.Checkpoint) bool { return c.State.Reset || c.Position.SequenceNumber() < 0 }
 
 // isStopped reports whether a partition has no owner, or one that fails or has requested a delay. A slow call does not
 // count, because a worker that keeps up is reported as slow if it checkpoints by count.
@@ -126,7 +129,7 @@ func newExpiry(c tenure.Checkpoint, retained Retention) *expiry {
 	e := &expiry{
 		checkpoint:  c.Position.SequenceNumber(),
 		dropped:     retained.Dropped,
-		isReset:     c.State.Reset,
+		isReset:     isReset(c),
 		excusedUpTo: -1,
 	}
 
@@ -140,7 +143,7 @@ func newExpiry(c tenure.Checkpoint, retained Retention) *expiry {
 // continuesWith reports whether a checkpoint is the previous one, or a consumer's progress since then. Neither a reset
 // nor the first checkpoint after it shows that a fleet is too slow.
 func (e *expiry) continuesWith(c tenure.Checkpoint) bool {
-	if c.State.Reset {
+	if isReset(c) {
 		return e.isReset && c.Position.SequenceNumber() == e.checkpoint
 	}
 

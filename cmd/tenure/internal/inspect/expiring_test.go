@@ -198,3 +198,12 @@ func TestExpiring_NotAtFirstCheckpointAfterReset(t *testing.T) {
 		}
 	}))
 }
+
+// A gateway has stored its start, and the fleet has died. As after a reset, only later events count.
+func TestExpiring_AfterStartAtEarliestWithoutFleet(t *testing.T) {
+	t.Parallel()
+
+	assert.EqualValues(t, 371, firstExpiring(1, func(s *groups.Snapshot, _ int64) {
+		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: record.BeforeFirst()}
+	}))
+}

@@ -52,8 +52,8 @@ func groupStuckAfterCommand(a *cli.App) *cobra.Command {
 								"a namespace, use %v.", s.called, s.group))
 					}
 
-					s.Log.Warn("the group is new; the limit applies to consumers with exactly this name",
-						zap.Stringer("group", s.group))
+					s.Log.Warn("the group is new; the limit applies to consumers with exactly this name, and an event hub's "+
+						"namespace includes its domain", zap.Stringer("group", s.group))
 					return set(s)
 				})
 			})
