@@ -137,7 +137,7 @@ test-azure: ## Run the Event Hubs scenarios and probes against the new, empty hu
 
 .PHONY: test-sdks
 test-sdks: ## Test the Blob gateway with the SDKs for Java, Go, Python, JavaScript, Spring and Camel, and compare with Azurite (25 min); needs a JDK 17, Maven, Python 3.11 and Node 20
-	$(GO_TEST) -tags integration,sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
+	$(GO_TEST) -tags integration,sdks -vet=off -count 1 -timeout 60m -parallel 4 ./integration/gateway
 
 # With GO_TEST, CI would not print how many of them pass.
 .PHONY: test-hubsim

@@ -62,6 +62,10 @@ func TestRotation_ReplacesCA(t *testing.T) {
 	member := r.startMember("billing")
 	r.awaitCheckpoints()
 
+	// The operator's first attempt ends before it has applied anything.
+	attempt, _, _ := strings.Cut(r.blocks[0], " | kubectl")
+	r.shell(attempt)
+
 	// Files arrive at different times, so after each step etcd must accept a client that has those of the previous one.
 	for _, block := range r.blocks {
 		previous := r.etcd.certificate("billing-etcd-tls")
