@@ -18,6 +18,8 @@ import (
 )
 
 func TestLagRound_DeadBrokerHidesNoOtherLag(t *testing.T) {
+	t.Parallel()
+
 	for name, hang := range map[string]func(context.Context){
 		"respects its context": func(ctx context.Context) { <-ctx.Done() },
 		"times out after 10 s": func(context.Context) { <-time.After(10100 * time.Millisecond) },
@@ -94,6 +96,8 @@ func TestLagRound_FindsFewPartitionsThatAnswer(t *testing.T) {
 
 // Lag counts rows, on connections that the handlers need too. The database becomes slow, or stops answering.
 func TestLagRound_SlowSourceGetsNoMoreCalls(t *testing.T) {
+	t.Parallel()
+
 	for _, slow := range []time.Duration{3 * time.Second, 12 * time.Second, 25 * time.Second, time.Hour} {
 		t.Run(fmt.Sprint(slow), func(t *testing.T) {
 			simulate(t, 64, func(t *testing.T, f *fleet) {
