@@ -7,17 +7,31 @@ import (
 )
 
 // DialOptions returns the recommended gRPC options for an etcd client that keeps leases. Call it once for each client.
+// Package etcdenv sets them for you. To create your own client, start with this configuration:
 //
-// With these options, a client with a password shares one authentication among all requests that need a token, and a
-// request's timeout does not cancel an Authenticate call in flight. Without them, etcd's client authenticates for each
-// gRPC stream that it opens, and for each request that was sent with an expired token. Each authentication costs etcd
-// about 70 ms of CPU time; docs/scaling.md in the repository shows how long a whole fleet takes. An authentication
-// also avoids an etcd node that hangs. Clients without a password are not affected.
+//	client, err := clientv3.New(clientv3.Config{
+//		Endpoints: []string{"https://etcd-0:2379", "https://etcd-1:2379", "https://etcd-2:2379"},
 //
-// All clients try to reconnect every second. gRPC's default backoff grows to two minutes, by which time the lease has
-// expired.
+//		// Prefer certificates. With a password, every process must authenticate again whenever etcd restarts.
+//		TLS: tlsConfig,
 //
-// All clients close their watch and keepalive streams when their last reachable etcd node starts a graceful shutdown,
-// and reopen them once a node is reachable again. Open gRPC streams would delay the shutdown by 7 s by default, during
-// which no renewal can be confirmed.
+//		// Without pings, a client keeps using a dead connection for many minutes. With a password, use a timeout of 40 s:
+//		// etcd responds slowly while it verifies passwords, and a client that reconnects must authenticate again.
+//		DialKeepAliveTime:    10 * time.Second,
+//		DialKeepAliveTimeout: 10 * time.Second,
+//
+//		// With a password, New may have to wait while etcd authenticates all processes that started together.
+//		DialTimeout: 2 * time.Minute,
+//
+//		// Share one authentication among concurrent requests, close gRPC streams that would delay a restart of etcd, and
+//		// reconnect within a second.
+//		DialOptions: lease.DialOptions(),
+//
+//		// By default, the client logs every retry.
+//		Logger: zap.NewNop(),
+//	})
+//
+// Other clients work, too. Without DialOptions, a client with a password authenticates two or three times instead of
+// once, and a restart of a single-node etcd can take longer than a lease is trusted. A client may also wait up to two
+// minutes to reconnect, by which time the lease has expired.
 func DialOptions() []grpc.DialOption { return etcdrpc.DialOptions() }

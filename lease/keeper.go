@@ -22,6 +22,45 @@ import (
 
 // Keeper grants an etcd lease, renews it, tracks how long it can be trusted, and replaces it when it is lost. Its
 // methods are safe for concurrent use.
+//
+// etcd deletes the keys on a lease when the lease expires. If a process crashes, this releases everything that it
+// owned. A process that is only cut off from etcd loses its keys while it is still running, and has to notice that
+// before it happens. A Keeper grants a lease and renews it. A [Term] is the lifetime of one lease. It ends, by this
+// process's clock, before etcd can delete the lease's keys, and the keeper then grants a new lease. A term that has
+// ended never becomes valid again. Anything derived from it, such as a fence, must be checked again under the next
+// term.
+//
+//	keeper, err := lease.NewKeeper(ctx, client, &lease.Options{ReadKey: "/rates/"})
+//	...
+//	defer keeper.Close(ctx) // deletes the keys, even if a signal has canceled ctx
+//	term, err := keeper.Term(ctx) // waits for a trusted term
+//	...
+//	_, err = client.Put(ctx, "/rates/writer", name, clientv3.WithLease(term.ID()))
+//	...
+//	if err := term.Err(); err != nil { // reads the clock: check before each use
+//		return err
+//	}
+//
+// Each renewal reads [Options].ReadKey, so the client's user must be allowed to read it. It must also be allowed to
+// write all keys on the lease.
+//
+// # Guarantees
+//
+//   - Trust expires before the lease's TTL can run out, despite dropped packets, delays, late responses, leader changes
+//     and paused leaders that still respond. This requires that the clocks of this machine and of etcd's leader run at
+//     the same rate, within a margin of a tenth of the TTL, and at least 200 ms. etcd can still revoke a lease early;
+//     see below.
+//   - After Close returns nil, the keys are gone. After it returns an error, they are deleted when the lease expires.
+//
+// Not guaranteed:
+//
+//   - That etcd keeps a lease it has renewed. A leader that was paused for longer than the TTL may revoke such a lease
+//     when it resumes (docs/testing.md in the repository). The next renewal ends the term. Watch the keys that matter.
+//   - That your code stops before the lease expires. A process can be paused for any duration between checking Err and
+//     acting on it. Protect writes that must not happen after ownership is lost with a fence: a comparison in the same
+//     etcd transaction.
+//   - Timely detection if another client revokes the lease, or if a virtual machine is paused without its clocks
+//     advancing. Fences hold in both cases.
 type Keeper struct {
 	// Dependencies and configuration.
 	etcd    etcd
@@ -82,7 +121,7 @@ func (k *Keeper) advance(to keeperState) {
 // [tenure.ErrUnsupported] and [tenure.ErrInvalidArgument] are returned immediately, with all invalid options in one
 // error. Permission is denied if the client's credentials are invalid, or if its user may not read [Options].ReadKey.
 //
-// The client must stay open until the keeper is closed. See the package documentation for a recommended configuration.
+// The client must stay open until the keeper is closed. See [DialOptions] for a recommended configuration.
 func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (*Keeper, error) {
 	filled, err := options.withDefaults(client)
 	if err != nil {
@@ -236,9 +275,8 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 // deadline. If it runs out of time, Close returns an error, and the keys are deleted when the lease expires. Calling
 // Close again retries, and does nothing if the keeper is already closed.
 //
-// If ctx is canceled before or during the call, Close still tries for up to 2 s, so "defer keeper.Close(ctx)" deletes
-// the keys even after a signal. The extra 2 s also apply if ctx has already expired, but never extend a deadline that
-// was still in the future when Close was called.
+// If ctx has already expired, or is canceled before or during the call, Close still tries for up to 2 s, so "defer
+// keeper.Close(ctx)" deletes the keys even after a signal.
 func (k *Keeper) Close(ctx context.Context) error {
 	// If etcd does not respond for a TTL, the lease expires, so there is no point in trying for longer.
 	ctx, cancel := context.WithTimeout(ctx, k.ttl)

@@ -117,6 +117,9 @@ func WithLock(
 // canceled as for [WithLock]. If the lock is lost, Lead waits for fn to return, logs its error, and campaigns again. It
 // also survives outages and temporarily rejected credentials. As for WithLock, key gets no prefix.
 //
+// Lead can share its key with etcd's concurrency.Election, whose Leader method then returns Tenure's record as JSON. So
+// move the followers to [Holder] first.
+//
 // If fn returns while it is still the leader, Lead resigns and returns fn's result, and the next candidate takes over.
 // To remain the leader, fn must retry its own failures and return only when its context is canceled. If fn returns an
 // error, Lead returns only if etcd confirms within a second that fn was still the leader. Otherwise the lock counts as

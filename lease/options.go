@@ -27,8 +27,7 @@ type Options struct {
 	// 2 s with default settings.
 	//
 	// Defaults to 10 s, or to five times etcd's minimum if that is longer, so that the lease stays trusted while etcd
-	// elects a leader: 35 to 40 s with an election timeout of 5 s. The first keeper of a client finds the minimum by
-	// granting and revoking a lease. The TTL is logged, and [Keeper.TTL] returns it.
+	// elects a leader: 35 to 40 s with an election timeout of 5 s. The TTL is logged, and [Keeper.TTL] returns it.
 	TTL time.Duration
 
 	// ReadKey is read to confirm renewals. It need not exist, but the client's user must be allowed to read it. It is not
@@ -45,7 +44,7 @@ type Options struct {
 	// since any fixed origin, and must be safe for concurrent use. It must never go back or run slow, and must keep
 	// running while the machine is suspended, or the keeper may trust a lease that has expired.
 	//
-	// Defaults to CLOCK_BOOTTIME on Linux. See the package documentation for other systems.
+	// Defaults to CLOCK_BOOTTIME on Linux. On other systems, forward jumps of the wall clock count as elapsed time.
 	Clock func() time.Duration
 }
 

@@ -66,9 +66,18 @@ func (t *Term) Done() <-chan struct{} {
 	return t.done
 }
 
-// Err returns nil while the term can be trusted. Afterwards it returns the reason the term ended, which wraps
-// [tenure.ErrUnreachable], [tenure.ErrNoLeader], [tenure.ErrNoSpace], [tenure.ErrPermissionDenied],
-// [tenure.ErrLeaseGone], [ErrClusterChanged] or [ErrKeeperClosed]. Each call reads the clock.
+// Err returns nil while the term can be trusted. Each call reads the clock. Once the term has ended, Err returns the
+// reason, which wraps one of these:
+//
+//   - [tenure.ErrUnreachable], [tenure.ErrNoLeader], [tenure.ErrNoSpace], [tenure.ErrPermissionDenied]: trust expired,
+//     and the last renewal failed with this error. etcd continues to renew leases while its NOSPACE alarm is raised, so
+//     the alarm alone does not end a term. It does not grant leases, though: a term lost for another reason is not
+//     replaced until there is space.
+//   - [tenure.ErrUnreachable], with the text of [Keeper.Starvation]: trust expired without a response while this
+//     process was starved of CPU or paused.
+//   - [tenure.ErrLeaseGone]: etcd reported that the lease does not exist.
+//   - [ErrClusterChanged]: the endpoints lead to another cluster, or this one was restored from a backup.
+//   - [ErrKeeperClosed]: [Keeper.Close] was called.
 func (t *Term) Err() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

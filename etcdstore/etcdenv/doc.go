@@ -26,7 +26,8 @@ Connect rejects TLS settings together with an http:// endpoint, which would not 
 
 The client rereads its certificates for each connection and its password file for each authentication, so they can be
 rotated without a restart. While a configured endpoint is unresponsive, it also uses the addresses that the cluster's
-etcd nodes advertise. It ignores HTTPS_PROXY. Package lease explains its other settings.
+etcd nodes advertise. It ignores HTTPS_PROXY. [github.com/tenure-go/tenure/lease.DialOptions] explains its other
+settings.
 
 # Defaults of members, stores and locks
 
