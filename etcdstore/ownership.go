@@ -117,19 +117,18 @@ func (c *Claim) Context() context.Context { return c.ctx }
 
 // Release releases the partition, so that other owners can claim it immediately. If last is not zero, it is written as
 // the final checkpoint in the same transaction, together with ops; see [Claim.Checkpoint]. That write is ordered after
-// all earlier checkpoints, including those with an unknown outcome. Call Release even if the claim has ended: after a
-// lost lease, the store reserves the partition for its owner for a while. Release never affects a later claim of the
-// same partition.
+// all earlier checkpoints, including those with an unknown outcome.
+//
+// Call Release even if the claim has ended: after a lost lease, the store reserves the partition for its owner for a
+// while. Release never affects a later claim of the same partition.
 //
 // Passing ops with a zero last is an error, and releases nothing. After any other error, the partition is still
 // released. Unless the error is [tenure.ErrOutcomeUnknown], last was not written, and the next owner resumes from the
 // previous checkpoint. If etcd does not respond, the store keeps trying. If last is zero, releasing a partition that
-// was already lost is not an error. While last is being written, concurrent releases leave the ownership record in
-// place, and the only claim that can replace it is one with [ClaimOptions].Steal.
+// was already lost is not an error.
 //
-// If ctx is canceled before or during the call, Release still tries for up to 2 s, so it is safe to pass
-// [Claim.Context], which Release itself cancels. The extra 2 s also apply if ctx has already expired, but never extend
-// a deadline that was still in the future when Release was called.
+// If ctx has already expired, or is canceled before or during the call, Release still tries for up to 2 s, so it is
+// safe to pass [Claim.Context], which Release itself cancels.
 func (c *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
 	if !last.IsZero() {
 		return c.ReleaseWithCheckpoint(ctx, tenure.Checkpoint{Position: last}, ops...)
