@@ -53,10 +53,6 @@
 //   - Run returns [ErrWrongKind]: the group belongs to a job. Use another group, or delete this one.
 //   - Run returns [ErrAlreadyMember]: the process runs two members in one group. Use a separate group for each handler.
 //
-// # Files in /dev/shm
-//
-// On Linux, a running member keeps a file /dev/shm/tenure-… locked. The kernel releases that lock when the process
-// dies, which proves to a successor with the same owner ID that it need not wait for the lease. A member also deletes
-// the files of processes that it has found dead a day earlier. Importing the package creates none. If /dev/shm is
-// missing or read-only, a restart after a crash waits for the lease, and nothing else changes.
+// On Linux, a running member keeps a file /dev/shm/tenure-… locked, so that its successor can tell that it has died. If
+// /dev/shm is missing or read-only, a restart after a crash waits for the lease, and nothing else changes.
 package balancer
