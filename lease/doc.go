@@ -42,8 +42,8 @@ call. To create your own, start with the configuration at [DialOptions].
 # Guarantees
 
 A lease is trusted for as long as this process knows that it is valid. Trust expires before the lease's TTL can run out,
-even if the network or etcd's leader fails. [Keeper] states the conditions and the exceptions, which also apply to
-locks. Use a keeper directly to put your own keys on a lease.
+if clocks run at about the same rate, but etcd can still revoke a lease early. Each lock's lease has a [Keeper], which
+states the exact guarantees. Use a keeper directly to put your own keys on a lease.
 
 A process can be paused at any point of its function, and continue after another one has acquired the lock. If that
 could do harm, protect each write with [Lock.Fence] in etcd, or with [Lock.FencingToken] in another system.
