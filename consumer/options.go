@@ -22,66 +22,78 @@ type Options struct {
 	// later fails with [balancer.ErrStalled], even if it returns nil, and its error keeps its class. If it is still
 	// running 5 s later, the partition restarts, on another member if necessary, so its effects can overlap with those
 	// of the retry. It then uses an attempt, or the events of its batch are tried one by one. A minute later,
-	// [Consumer.Alive] fails. Opening a ledger, and its methods other than Apply, get at least a minute. So does a
-	// [Loop] for its first Receive. After that, its own ackWait applies.
+	// [Consumer.Alive] fails. Opening a ledger, and its methods other than Apply, get at least a minute.
+	//
+	// In a [Loop], StallLimit applies only to OnSkip, and to the time before the first Receive, for which it is at least a
+	// minute. After that, the Loop's own ackWait applies.
 	balancer.Options
 
 	// Concurrency is the maximum number of concurrent calls per partition. Events with the same key stay in order, and
-	// other keys pass a failing or slow one, within the limits in the package's section "Failing and slow keys". Defaults
-	// to 1, which keeps all events of a partition in order.
+	// other keys pass a failing or slow one, within the limits in the package's section "Failing and slow keys". For a
+	// [Loop], it must not be above 1: start your own goroutines.
 	//
-	// The calls that are idle share the waiting events, and each takes at most its share of the partition's keys. So
-	// batches are small while calls are idle, and grow once all are busy. For fewer and larger batches, lower
-	// Concurrency. New logs a warning if CheckpointCount or ReadAhead is too low for full batches.
+	// Batches are small while calls are idle, and grow once all are busy. For fewer and larger batches, lower Concurrency.
+	// New logs a warning if CheckpointCount or ReadAhead is too low for full batches.
+	//
+	// Defaults to 1, which keeps all events of a partition in order.
 	Concurrency int
 
 	// RetryDelay is the delay before the first retry. It doubles up to a minute. While all calls fail, it is also the
 	// minimum time between the retries of several keys. Defaults to 1 s.
 	RetryDelay time.Duration
 
-	// SkipAfter is the number of failed attempts after which an event is skipped. While a dependency is assumed to be
-	// down, only the failures of the oldest event are attempts, see "Failures". "tenure event list" shows skipped
-	// events. Attempts are stored with the checkpoint, so they add up across moves and restarts. During an outage of a
-	// dependency, good events are skipped too, unless the errors are marked with [tenure.Transient]. Defaults to 0:
-	// skip only after a [tenure.Permanent] error.
+	// SkipAfter is the number of failed attempts after which an event is skipped. Attempts are stored with the checkpoint,
+	// so they add up across moves and restarts. "tenure event list" shows skipped events. In a [Loop], SkipAfter applies
+	// only to events that cannot be decoded.
+	//
+	// During an outage of a dependency, good events are skipped too, unless the errors are marked with [tenure.Transient].
+	// While a dependency is assumed to be down, only the failures of the oldest event are attempts, see "Every call fails"
+	// in docs/go.md.
+	//
+	// Defaults to 0: skip only after a [tenure.Permanent] error.
 	SkipAfter int
 
 	// MaxConsecutiveSkips limits the damage from a broken deployment or dependency: after this many skips without a
-	// success, the partition keeps retrying its next event instead. The count is stored in the checkpoint, so it
-	// survives restarts and moves, unless the checkpoint has passed a gap since the last skip. A reset of the
-	// checkpoint clears it. [tenure.Permanent] errors count too, so by default the eleventh in a row blocks the
-	// partition. To ignore an event, return nil. [Receiver.StartAfter] has two exceptions. Defaults to 10.
+	// success, the partition keeps retrying its next event instead. [tenure.Permanent] errors count too, so by default the
+	// eleventh in a row blocks the partition. To ignore an event, return nil.
+	//
+	// The count is stored in the checkpoint, so it survives restarts and moves, unless the checkpoint has passed a gap
+	// since the last skip. A reset of the checkpoint clears it. [Receiver.StartAfter] has two exceptions to the limit.
+	//
+	// Defaults to 10.
 	MaxConsecutiveSkips int
 
 	// CheckpointCount is the maximum number of events that a partition may process beyond its stored checkpoint, and so
-	// bounds how many a crash repeats. It also caps the batch size, and concurrent batches share a quarter of it. The
-	// events in running calls count, so a value below Concurrency limits the calls, and New logs a warning.
+	// bounds how many a crash repeats. A partition that handles well under this many events per CheckpointInterval writes
+	// only the periodic checkpoints. So by default, a crash repeats up to 5 s of its events, as with Kafka's automatic
+	// commits.
 	//
-	// Defaults to the largest of 10,000, the batch size, and (if Concurrency is above 1) 4 × Concurrency × the batch
-	// size. For a [Loop], only the acknowledged events before the oldest unacknowledged one count.
+	// It also caps the batch size, and concurrent batches share a quarter of it. The events in running calls count, so a
+	// value below Concurrency limits the calls, and New logs a warning.
 	//
-	// A partition that handles well under this many events per CheckpointInterval writes only the periodic checkpoints.
-	// So by default, a crash repeats up to 5 s of its events, as with Kafka's automatic commits.
+	// For a [Loop], only the acknowledged events before the oldest unacknowledged one count. Receive waits for the
+	// checkpoint at this limit, or after one CheckpointInterval's worth. Ack does not wait, so a crash can also repeat the
+	// events that the handler holds at that moment.
+	//
+	// Defaults to the largest of 10,000, the batch size, and (if Concurrency is above 1) 4 × Concurrency × the batch size.
 	CheckpointCount int
 
-	// ReadAhead is the maximum number of events to request from a partition at a time. Up to twice as many are
-	// buffered. A failing key counts as one event, and any other as at most 2 × ReadAhead / Concurrency, or as one
-	// while a call is idle. So a backlog with fewer keys than Concurrency fills BufferBytes.
+	// ReadAhead is the maximum number of events to request from a partition at a time. Up to twice as many are buffered.
+	// Events that pile up behind a failing or slow key come on top, so a backlog with fewer keys than Concurrency fills
+	// BufferBytes. In a [Loop], both limits apply only to the events that wait for Receive.
 	//
 	// It must be at least the batch size. Defaults to the largest of 1,000, the batch size, Concurrency, and (if
 	// Concurrency is above 1) min(2 × Concurrency × the batch size, 10,000).
 	ReadAhead int
 
-	// BufferBytes is the approximate memory limit for events that are read but not yet processed. Each counts with its
-	// [Event].Size, the lengths of its key and offset, and 470 bytes of overhead. Its memory is freed once it is
-	// processed, or its partition is released and has no call in progress.
+	// BufferBytes is the approximate memory limit for events that are read but not yet processed, see [Event].Size. Give a
+	// container about three times that much memory, because the garbage collector needs room too.
 	//
-	// Give a container about three times that much memory, because the garbage collector needs room too.
+	// The limit is divided equally among the consumer's partitions. Each may exceed its share by one event, or by one page
+	// of [Poll]. While all partitions together hold one and a half times the limit, each reads only one event at a time.
+	// INTERNALS.md describes the accounting.
 	//
-	// The limit is divided equally among the consumer's partitions. Each may exceed its share by one event, or by one
-	// page of [Poll]. If its share shrinks because the consumer gains partitions, it keeps the events that it has read,
-	// and reads no more until they fit. While all partitions together hold one and a half times the limit, each reads
-	// only one event at a time. Defaults to 64 MiB.
+	// Defaults to 64 MiB.
 	BufferBytes int64
 }
 
