@@ -26,8 +26,7 @@
 // Delivery is at least once, and in order within a partition (with [Options].Concurrency, within a key). A rebalance or
 // a shutdown repeats no events. A crash repeats the events since the last checkpoint: at most one CheckpointInterval's
 // worth or [Options].CheckpointCount events, plus the calls in progress (with a Loop, all events from the oldest
-// unacknowledged one). The consumer pauses while it cannot write
-// checkpoints to etcd.
+// unacknowledged one). The consumer pauses while it cannot write checkpoints to etcd.
 //
 // A rebalance or a shutdown never interrupts a handler call: the consumer waits for it, up to the drain timeout. The
 // handler's context is canceled only when that timeout or its stall limit expires, or when ownership is lost. The
@@ -51,19 +50,15 @@
 // At most [Options].MaxConsecutiveSkips events in a row are skipped, by default ten, even after [tenure.Permanent]. The
 // next one is retried, and blocks its partition or key. To filter events, return nil.
 //
-// Attempts and the delays of RetryAfter are stored with the checkpoint, for the 250 oldest failing events of a
-// partition. A move or a deployment forgets none, and a crash at most those of the last CheckpointInterval. A call that
-// kills the process is not counted. A reset clears both, and "tenure partition retry" clears the delays.
+// Attempts and the delays of RetryAfter survive a move or a deployment, for the 250 oldest failing events of a
+// partition. A call that kills the process is not counted. "The owner changes" in docs/go.md covers crashes and resets.
 //
 // Each skipped event is recorded in etcd and listed by "tenure event list". The record holds the position and the
 // error, but not the event itself. For an event hub, "tenure peek" prints it until it expires. To keep it, save it
 // with [Handler.OnSkip]. If a reset delivers the event again and it succeeds, its record is deleted.
 //
-// After five consecutive failed calls (or Concurrency calls, if that is more), a dependency is assumed to be down.
-// Until a call succeeds, the failing keys take turns, with at most one retry per [Options].RetryDelay, and an
-// unmarked error is an attempt only for the oldest event that can be skipped. One key is retried every 8 s, so that the
-// partition catches up soon after the outage. That shortens neither a RetryAfter, nor the backoff of an error that can
-// lead to a skip. "tenure partition list" shows the failing event.
+// If all calls fail, a dependency is assumed to be down, and the failing keys take turns with their retries until a
+// call succeeds, see "Every call fails" in docs/go.md. "tenure partition list" shows the failing event.
 //
 // A partition does not move because its calls fail. To take partitions from a broken machine, set
 // [balancer.Options].Check.

@@ -33,10 +33,9 @@ const (
 // had at the call. Use it for a nightly export, a replay or a test. Any number of processes can share the work, and
 // each returns when the whole group is done. The end is no cutoff: later events may be handled too.
 //
-// It returns nil if the stored checkpoints of all partitions are at the end, and only then. If they already are, it
-// returns without joining the group. It waits for a partition that is failing or paused, so give ctx a deadline. If it
-// stops before the end, its error names the partitions that are behind, and wraps ctx's cause. The errors of a
-// failing partition are only in the log.
+// It returns nil if the stored checkpoints of all partitions are at the end, and only then. It waits for a partition
+// that is failing or paused, so give ctx a deadline. If it stops before the end, its error names the partitions that
+// are behind, and wraps ctx's cause. The errors of a failing partition are only in the log.
 //
 // A consumer runs once: a second call of RunToEnd or Run fails.
 //
@@ -51,36 +50,30 @@ const (
 //     partition without a checkpoint that starts at a time in the future.
 //   - The stream's error if it cannot list the partitions or their bounds at the call. It is retried if it is
 //     [tenure.Transient] or a [tenure.RetryAfter], as those of an event hub are during an outage.
-//   - A [TruncatedError] if a checkpoint is beyond its partition's last event. It pauses that partition, unless an
-//     operator has, and returns without reading the others. Later runs read the others, and then return the same error,
-//     until an operator has run "tenure checkpoint truncate" and "tenure partition resume". With
-//     [Bounds].NeverTruncated, it returns another error, and pauses nothing.
+//   - A [TruncatedError] if a checkpoint is beyond its partition's last event. It pauses that partition, and returns
+//     without reading the others. Later runs read the others, and then return the same error, until an operator has run
+//     "tenure checkpoint truncate" and "tenure partition resume". With [Bounds].NeverTruncated, it returns another
+//     error, and pauses nothing.
 //   - An error if a partition is recreated before the group has reached its end.
 //
-// # Limits
+// # What can keep it waiting
 //
-// The last checkpoints follow the last events by up to Options.CheckpointInterval, and a [Batch]'s wait or a [Loop]'s
-// next flush. So a Loop must also flush on a timer. If it starts after a snapshot, the checkpoint still decides, so a
-// replay needs a reset too.
+//   - A [Loop] must also flush on a timer, because the last checkpoint waits for its next flush.
+//   - With Options.Capacity, the processes together must have room for all partitions, because they also take and keep
+//     those that are at their ends.
+//   - If [Bounds].Latest is not an event that the stream delivers, the reader must report it in [Page].End, or the
+//     checkpoint never gets there. With [StartInOpen], an idle partition must report its start in the same way.
+//   - It may wait for ctx if a partition loses its end during the run: if it is deleted, if it is recreated while it is
+//     failing or paused, or if all its events expire while its reader waits.
+//
+// # Limits
 //
 // At the end, a call or a flush with later events gets Options.DrainTimeout. If it takes longer, it is canceled, and
 // the next run repeats it. One that ignores its context may still be running when RunToEnd returns.
 //
-// A process also takes and keeps the partitions that are at their ends. So with Options.Capacity, the processes
-// together must have room for all partitions. It warns if one that it waits for has had no owner for 10 s.
-//
 // Events that expire before they are read are reported as usual, and do not make it fail. Partitions that are added
-// later are not awaited.
-//
-// If [Bounds].Latest is not an event that the stream delivers, the reader must report it in [Page].End, or the
-// checkpoint never gets there. With [StartInOpen], an idle partition must report its start in the same way.
-//
-// It may wait for ctx if a partition loses its end during the run: if it is deleted, if it is recreated
-// while it is failing or paused, or if all its events expire while its reader waits. A stream without partitions is at
-// its end.
-//
-// Each process calls Bounds once for each partition, 32 at a time, and at the end again for those that have passed it,
-// for up to 30 s. It reads the checkpoints and owners once a second, or every 20 s for 10,000 partitions.
+// later are not awaited. If a Loop starts after a snapshot, the checkpoint still decides, so a replay needs a reset
+// too.
 func (c *Consumer) RunToEnd(ctx context.Context) error {
 	if c.wasRun.Swap(true) {
 		return errAlreadyRun

@@ -21,22 +21,6 @@
 // itself disconnects the reader of a previous owner. It also disconnects any other program that reads the same consumer
 // group, so give each program its own consumer group.
 //
-// # Connections and queries
-//
-// A stream opens one connection for every four of its partitions, and at most eight, because each connection opens its
-// links one at a time. It keeps to one if the namespace is full, or may be of the Basic tier: that is, in the consumer
-// group $Default of a hub with at most 32 partitions. It sends fewer than 50 queries a second, which is the quota of a
-// consumer group, so it starts about 40 partitions a second.
-//
-// # Sharing a group with the SDKs' processors
-//
-// Consumers and processors can share a group if the processors use
-// [github.com/tenure-go/tenure/etcdstore/sdkadapter], or the Blob gateway of "tenure serve". They take
-// partitions from each other until the group is balanced. A joining consumer gets its share within seconds, a processor
-// after a few of its load-balancing intervals. While the group contains a processor, consumers use its owner level, 0,
-// and balance by partition count, ignoring weights. A move between the two kinds may repeat events, and two readers may
-// briefly overlap.
-//
 // # Failures
 //
 //   - A link or the connection is lost: the SDK reconnects, as configured by its RetryOptions. If it gives up, the
@@ -49,12 +33,26 @@
 //     this consumer still owns the partition in etcd, the reader is another program, which needs its own consumer
 //     group.
 //   - After a reconnect, Event Hubs sends events that were already read: the consumer logs and drops them.
-//   - A forced failover with geo-replication loses the last events: if the new region reuses their sequence numbers,
-//     the consumer can miss as many new events without an error, or pause the partition. Stop the consumers first.
-//     After the failover, reset those partitions to a time before the outage whose checkpoints are past that time. The
-//     others would skip their backlog. The ledger of package exactlyonce still takes the reused numbers for applied. A
-//     planned failover needs nothing.
 //   - Events expire before they are read: the consumer logs and counts them.
 //   - An event contains types that the SDK does not support, as sent by clients in other languages: the values arrive
 //     as text. If the event still cannot be decoded, it fails with [ErrUndecodable].
+//
+// # Sharing a group with the SDKs' processors
+//
+// Consumers and processors can share a group if the processors use
+// [github.com/tenure-go/tenure/etcdstore/sdkadapter], or the Blob gateway of "tenure serve". They take
+// partitions from each other until the group is balanced. A joining consumer gets its share within seconds, a processor
+// after a few of its load-balancing intervals. While the group contains a processor, consumers use its owner level, 0,
+// and balance by partition count, ignoring weights. A move between the two kinds may repeat events, and two readers may
+// briefly overlap.
+//
+// # Limits
+//
+// A stream opens at most eight connections, and starts about 40 partitions a second. INTERNALS.md has the reasons.
+//
+// With geo-replication, a planned failover needs nothing, but a forced one loses the last events. If the new region
+// reuses their sequence numbers, the consumer can miss as many new events without an error, or pause the partition. So
+// stop the consumers first. After the failover, choose a time before the outage, and reset to it only the partitions
+// whose checkpoints are past it. The others would skip their backlog. The ledger of package exactlyonce still treats
+// the reused numbers as applied.
 package eventhubs

@@ -50,8 +50,8 @@
 //   - Any other error from the function counts, and so does a panic.
 //
 // [tenure.Permanent], [tenure.Transient] and [tenure.RetryAfter] override this, unless the transaction's own connection
-// is lost or unusable. They do apply if StallLimit has closed it, or a deadline that the function has set for a
-// statement, provided that the function's error wraps the statement's. A requested delay always applies.
+// is lost or unusable. They do apply if the connection was closed by StallLimit, or by a deadline that the function has
+// set for a statement, provided that the function's error wraps the statement's. A requested delay always applies.
 // docs/exactly-once.md lists the SQLSTATEs.
 //
 // # Restores and resets
@@ -65,14 +65,10 @@
 // Events that the database has recorded are deduplicated, even after "tenure checkpoint reset". docs/exactly-once.md
 // lists what happens after each kind of restore, and how to apply events again.
 //
-// # How it works
+// # Takeovers
 //
-// The progress of each partition or part is kept in a record in Tenure's own tables. An epoch is the right to update
-// that record, and only one epoch holds it at a time. An epoch reads the record when it starts. Each of its
-// transactions starts with a statement that locks a row of the record, provided that the row is unchanged since the
-// epoch last read or wrote it. The next epoch, in any process, first takes over these rows: it waits for the previous
-// epoch's open transactions, and fences all later ones. A process also starts a new epoch if it has lost a connection,
-// or if the record was restored.
+// The progress of each partition or part is kept in a record in Tenure's own tables. A new owner first takes over that
+// record: it waits for the previous owner's open transactions, and fences all later ones. INTERNALS.md describes how.
 //
 // A takeover that has been blocked for 5 s terminates the transactions on its record, and no others. For that, all
 // processes need the same Postgres user, or the role pg_signal_backend.

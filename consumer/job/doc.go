@@ -10,17 +10,9 @@ A part is done only when its function reports that it is. [Whole] processes a pa
 short calls with a cursor. [Interruptible] is for a long call that stores its own checkpoints. Package exactlyonce
 commits each step in a Postgres transaction.
 
-A part should take at least 20 ms if etcd is nearby, and 100 ms if a write takes 5 ms. Each part waits for four writes
-to etcd, because parts are not claimed ahead. They start in the byte order of their IDs, so pad numbers with zeros.
-
 A part that is done stays done: if all are, [Job.Run] returns nil immediately. So a job that repeats the same parts
 needs a new group each time, for example with the date in its name. Run returns nil in every process: put follow-up work
 that must happen only once in a second job with a single part.
-
-A job that works through an inbox keeps one group instead, and gives each version of a file its own part ID, such as
-"orders.csv@2026-05-01T12:00:00Z". Each Job.Run then handles what is new, and reports the parts that have failed, even
-in earlier runs. A part stays in the job after its file is replaced or deleted, so the handler must return nil if that
-version no longer exists.
 
 # Shutdowns and crashes
 
@@ -51,23 +43,34 @@ fails with the class of its error, which is unclassified for nil. [Part].Attempt
 
 The attempts and the time set by RetryAfter are stored in etcd, so they hold across moves, deploys and crashes.
 
+A part that has failed permanently stays failed, however often the job is run. With Options.RetryFailed, a Job.Run that
+starts after the job has ended retries such parts, from their stored cursors and with fresh attempts. A process that
+starts or restarts while parts are still open does not. "tenure partition retry" does so at any time, and also ends a
+delay.
+
+# Outages and broken machines
+
 From a part's fourth failure in a row, another one takes its slot during each backoff, so a few failing parts do not
 hold up the others for long. Run eventually returns an [*Error] for them. A process sets aside at most 4 × Capacity such
 parts, and with 5 × Capacity it starts no new one. So whatever the size of the job is, an outage fails at most that many
 parts per process in the time that MaxAttempts takes, and none if its errors are transient.
 
-A part uses its attempts in the process that has it. It waits for a slot there, even if other processes are idle.
-
-So set Options.Check. Without it, one broken machine fails many parts, because that is faster than completing them. If
-its errors are transient, it keeps its parts, and the job does not end. Neither does it if one part's call hangs in
+A part uses its attempts in the process that owns it. It waits for a slot there, even if other processes are idle. So
+set Options.Check. Without it, one broken machine fails many parts, because that is faster than completing them. If its
+errors are transient, it keeps its parts, and the job does not end. Nor does the job end if one part's call hangs in
 every process, and ignores its context.
 
 A check needs up to 10 s to notice, and a process that is alone works even if its check fails. So if MaxAttempts is low,
 also mark the errors of an outage as transient.
 
-A part that has failed permanently stays failed, however often the job is run. With Options.RetryFailed, a Job.Run that
-starts after the job has ended retries such parts, from their stored cursors and with fresh attempts. A process that
-starts or restarts while parts are still open does not. "tenure partition retry" does so at any time, and also ends a
-delay.
+# Choosing parts
+
+A part should take at least 20 ms if etcd is nearby, and 100 ms if a write takes 5 ms. Each part waits for four writes
+to etcd, because parts are not claimed ahead. They start in the byte order of their IDs, so pad numbers with zeros.
+
+A job that works through an inbox keeps one group instead, and gives each version of a file its own part ID, such as
+"orders.csv@2026-05-01T12:00:00Z". Each Job.Run then handles what is new, and reports the parts that have failed, even
+in earlier runs. A part stays in the job after its file is replaced or deleted, so the handler must return nil if that
+version no longer exists.
 */
 package job
