@@ -16,8 +16,9 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// The delivery of a [Loop] has no callers. Receive takes events from the scheduler, which forgets them as if they were
-// handled. The window (loop_window.go) then holds the checkpoint back until they are acknowledged.
+// The delivery of a [Loop] starts no goroutines that call the handler. Receive takes events from the scheduler, which
+// forgets them as if they were handled. The window (loop_window.go) then holds the checkpoint back until they are
+// acknowledged.
 
 // handOut moves up to limit events from the scheduler to the window, and returns them for Receive. It returns none if
 // that has to wait.
@@ -25,7 +26,8 @@ func (d *delivery[T]) handOut(limit int) []Received[T] {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	// The loop finds out when that has changed.
+	// Receive has to wait, for example for a checkpoint or a skip. We wake the delivery's loop, which starts what is due,
+	// and wakes Receive when it may continue.
 	if !d.mayCall() {
 		signal(d.changed)
 		return nil
@@ -36,8 +38,9 @@ func (d *delivery[T]) handOut(limit int) []Received[T] {
 		return nil
 	}
 
-	// An acknowledgement cannot wait for etcd, so the records of earlier skips are deleted before their events are handed
-	// out. No checkpoint covers these yet, so after a crash they are delivered again.
+	// Suppose that 12 was skipped, and a reset delivers it again. Its skip record must be gone before a checkpoint covers
+	// it, but Ack cannot wait for etcd. So we put the events back, and have the record deleted first. No checkpoint covers
+	// 12 yet, so after a crash it is delivered again.
 	w := &d.window
 	if w.skipRecords = d.skippedAmong(call.Events); len(w.skipRecords) > 0 {
 		d.schedule.Withdraw(call)
@@ -62,7 +65,8 @@ func (d *delivery[T]) handOut(limit int) []Received[T] {
 
 	d.schedule.Succeeded(call)
 
-	// The loop may be waiting for the buffer to become empty, and another Receive for the rest of it.
+	// The delivery's loop may be waiting for the buffer to become empty, and a concurrent Receive for the events that this
+	// one has left in it.
 	signal(d.changed)
 	signal(d.roomFreed)
 
@@ -87,7 +91,8 @@ func (d *delivery[T]) forgetSkips() error {
 
 // acknowledge settles events, and marks the progress if the oldest one is among them.
 func (d *delivery[T]) acknowledge(settle func(*ackWindow[T])) {
-	// The effect may have been interrupted.
+	// If the cancellation has interrupted a write, the handler may acknowledge an event that is not durable. So we ignore
+	// the Ack, and the event is delivered again.
 	if driver.IsCanceled(d.ownership.receiver.ctx) {
 		return
 	}
@@ -102,8 +107,8 @@ func (d *delivery[T]) acknowledge(settle func(*ackWindow[T])) {
 
 	d.mu.Unlock()
 
-	// A later event alone is no success. If it were, a handler that always fails on the oldest one would be restarted
-	// without a backoff, and would repeat the others each time.
+	// Suppose that the handler always fails on 10, but acknowledges 11 to 99 first. If that counted as a success, it would
+	// be restarted without a backoff, and would repeat 11 to 99 each time.
 	if hasAdvanced {
 		d.markSuccess()
 	}
@@ -199,7 +204,7 @@ func (d *delivery[T]) skipRejected() error {
 	return err
 }
 
-// dateWindow starts or stops the time that the handler has stated. The caller holds d.mu.
+// dateWindow starts or stops the clock for ackWait. The caller holds d.mu.
 func (d *delivery[T]) dateWindow(now time.Time) {
 	w := &d.window
 
@@ -216,7 +221,7 @@ func (d *delivery[T]) dateWindow(now time.Time) {
 	}
 }
 
-// observeWindow adds to seen when the handler's time is up, or that it is. The caller holds d.mu.
+// observeWindow records in seen when ackWait expires, and the error if it already has. The caller holds d.mu.
 func (d *delivery[T]) observeWindow(now time.Time, seen *observation) {
 	d.dateWindow(now)
 
@@ -251,7 +256,8 @@ func (d *delivery[T]) awaitAcks() error {
 	ctx := d.ownership.receiver.ctx
 
 	for {
-		// This is read first, so that no skip can become due after the last look at the window.
+		// The context is read before the window. In the other order, the handler could reject an event and then fail between
+		// the two reads, and we would return without skipping that event.
 		isCanceled := driver.IsCanceled(ctx)
 
 		d.mu.Lock()
@@ -261,7 +267,8 @@ func (d *delivery[T]) awaitAcks() error {
 
 		switch {
 		case unacknowledged == 0:
-			// The last acknowledgement may not have reached the member yet. Without any, there may be no position to store.
+			// The last Ack may have emptied the window, and not yet marked its progress. We mark it here, or the release could
+			// store an older checkpoint. If there was no Ack at all, there may be no position to store.
 			if !d.safeProgress().IsZero() {
 				d.markChange()
 			}
@@ -269,8 +276,8 @@ func (d *delivery[T]) awaitAcks() error {
 			return nil
 
 		case isSkipDue && d.owned.Err() == nil:
-			// This happens even after a failure. If each response rejected its first event, and failed its last one, the
-			// partition would otherwise never get past the first.
+			// We skip even after the run has failed. Suppose that the destination rejects the first event of each request for
+			// good, and fails the last. If the failure dropped the pending skip, each run would start at the same event.
 			if err := d.skipRejected(); err != nil {
 				return err
 			}

@@ -4,15 +4,19 @@ import "github.com/tenure-go/tenure"
 
 // settledSet is the indexes of a window's settled events. Adding one takes constant time, in whatever order they come.
 // With a sorted list of ranges, a handler that acknowledges every fifth event early would take quadratic time.
+//
+// Suppose that 0, 1, 3, 4 and 6 are settled. Then firstGap is 2, bits has 3, 4 and 6, and ends has the positions of 4
+// and 6. When 2 is settled, firstGap jumps to 5, and beforeGap becomes the position of 4. That of 3 is never needed.
 type settledSet struct {
-	// All events before the index firstGap are settled, and that one is not.
+	// All events before the index firstGap are settled, and that one is not. beforeGap is the position of the last of
+	// them.
 	firstGap  int
 	beforeGap tenure.Position
 
-	// bits has one for each later event that is settled. Its first word is the one in which firstGap would be.
+	// bits has a bit set for each later event that is settled. Its first word is the one in which firstGap would be.
 	bits []uint64
 
-	// ends has the positions of those whose successor is not settled, by index. Only these can become beforeGap.
+	// ends has the position of the last event of each series in bits, by index. Only these can become beforeGap.
 	ends map[int]tenure.Position
 }
 

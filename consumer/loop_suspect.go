@@ -17,10 +17,14 @@ import (
 //     many.
 //  2. From the suspect on, it gets one event at a time, until it acknowledges one.
 //
-// If a whole batch has failed, the suspect is its last event. One of the halves then fails too, so the runs bisect it.
+// Suppose that the window has 0 to 999, and 100 fails. The next run gets 0 to 49, then 50 to 99, and then 100 alone.
+// Each step waits until the window is empty.
 //
-// Each step waits until the window is empty. The end of ackWait leaves no suspect, because a handler that flushes only
-// full batches would never get past it.
+// If 0 to 999 fail as one batch, the suspect is the last of them, see [delivery.beginBisection]. The next run gets 0 to
+// 499. If those fail too, 499 is the new suspect, and so the runs bisect the batch.
+//
+// A run that fails because of ackWait leaves no suspect. A handler that flushes only full batches never acknowledges a
+// half, so ackWait ends its run. If that left a suspect again, the handler would never get a full batch.
 type suspect struct {
 	number int64
 	middle int64 // halfway between it and the oldest event of that run's window
@@ -39,15 +43,20 @@ func (d *delivery[T]) leaveSuspect(at tenure.Position) {
 type failedBatch struct {
 	nacked settledSet
 
-	// isCancellation means that the batch's own error looks like that of an interrupted request.
+	// isCancellation means that the error of the first Nack matched context.Canceled, although the run was not canceled
+	// yet. The same error in a later Nack is then the batch's own, and no sign of an interrupted request.
 	isCancellation bool
 }
 
 // beginBisection lets later Nacks raise the suspect, if this one may be the first of a batch that keeps failing. It
 // returns the error to report.
 //
-// That needs a run that has got no further than its own suspect. Otherwise the destination may just have reached a rate
-// limit, or had a passing fault. Halves would then fail without any progress, or cost two more flushes.
+// It does so only if the run is stuck: it has not passed its suspect, or the window has not moved since it did. A run
+// without a suspect is stuck if its window has never moved.
+//
+// Suppose instead that a destination accepts 0 to 99, and refuses 100 to 999 because of a rate limit. No event is bad.
+// If we suspected 999, the next run would get a half of 450 events, which could fail again without any progress. And
+// after a passing fault, the halves would cost two more flushes.
 func (d *delivery[T]) beginBisection(r *rejection[T]) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -73,13 +82,15 @@ func (d *delivery[T]) raiseSuspect(nacked place, wasInterrupted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	// A request that was interrupted says nothing about its event.
+	// The first Nack has canceled the handler's context. If that interrupts the request for another batch, its events get
+	// a Nack too, although nothing is known against them.
 	w := &d.window
 	if w.failed == nil || (wasInterrupted && !w.failed.isCancellation) {
 		return
 	}
 
-	// An event that the handler has ignored or rejected was not in the batch, and does not end it.
+	// The handler may have ignored or rejected 1, and sent 0, 2 and 3 as a batch. Then 1 gets no Nack now. We fill that
+	// gap, or the batch would seem to end at 0.
 	batch := &w.failed.nacked
 	for batch.firstGap < nacked.index && w.settled.has(batch.firstGap) {
 		batch.add(batch.firstGap, batch.beforeGap)
@@ -87,7 +98,8 @@ func (d *delivery[T]) raiseSuspect(nacked place, wasInterrupted bool) {
 
 	batch.add(nacked.index, nacked.position)
 
-	// If the Nack is late, the next run has taken the suspect, and may have left a better one.
+	// This Nack may arrive after the next run has taken our suspect, or has even failed and left a better one. So we
+	// replace only the suspect that this run has left.
 	left := w.nextSuspect
 	w.nextSuspect = w.suspectAt(batch.beforeGap)
 	d.consumer.suspects.CompareAndSwap(d.partition.ID, left, w.nextSuspect)
@@ -105,8 +117,12 @@ func (d *delivery[T]) inheritSuspect() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	// The partition may have had other owners, which got past it long ago. Only the checkpoint shows that. A bad
-	// release may have saved a snapshot after the suspect, and would lose a whole Receive with each restart.
+	// Suppose that we failed at 100, the partition moved away, and it has come back with a checkpoint of 5,000. Another
+	// owner has got past the suspect, so we drop it.
+	//
+	// We compare the stored checkpoint, and not the position from StartAfter. A bad release may reject all events of a
+	// Receive, and save a snapshot after them before a skip is refused. If that snapshot cleared the suspect, each restart
+	// would get a whole Receive again, and lose it in the same way.
 	found, _ := d.consumer.suspects.LoadAndDelete(d.partition.ID)
 	if s, exists := found.(*suspect); exists && d.progress.stored.SequenceNumber() <= s.number {
 		d.window.suspect = s

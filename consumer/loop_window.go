@@ -10,37 +10,64 @@ import (
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
-// ackWindow is the events that a [Loop] has received, from the oldest one that is neither acknowledged nor skipped.
-// Their indexes count from 0. delivery.mu guards it.
+// ackWindow holds the checkpoint of a [Loop] back. It spans the events that the handler has received, from the oldest
+// one that is neither acknowledged nor skipped. delivery.mu guards it.
 //
-// An event is settled by its first Ack, or by a Nack that rejects it for good. The window moves past the settled events
-// in order, but stops at a rejected one until that is skipped.
+// Sequence numbers may have gaps, so each event also gets an index, which counts from 0. An event is settled by its
+// first Ack, or by a Nack with a permanent error, which rejects it. The window moves past the settled events in order,
+// but stops at a rejected one until its skip is recorded. Suppose that the handler has received six events:
 //
-// A handler may hold millions of events, so the window itself keeps only those that wait for their skip.
+//	index            0    1    2         3    4    5
+//	sequence number  10   11   12        15   16   17
+//	handler          Ack  Ack  rejected  -    Ack  -
+//
+// Now from is 2, to is 6, and a checkpoint stores 11. Once 12 is skipped, from is 3, and a checkpoint stores 12. If the
+// process crashed then, 16 would be repeated with 15 and 17. If the handler acknowledges 15 instead, the window passes
+// 16 too, and from is 5.
+//
+// A handler may hold millions of events, so the window keeps the values of only those that wait for their skip.
 type ackWindow[T any] struct {
-	from, to int // the window has these indexes, except to
+	// from is the index of the oldest event, and to is the index that the next one will get.
+	from, to int
 
-	before  tenure.Position // where reading would resume with the event at from
-	last    tenure.Position // of the event before to
-	numbers []seqset.Range  // the sequence numbers of the events
-	times   []datedIndex    // of the event at from or an earlier one, and of each later one with another second
-	ahead   []seqset.Range  // the events that earlier owners had handled when the window was last empty
+	// before is the position to checkpoint: a reader that starts after it gets the oldest event first. last is the
+	// position of the newest event.
+	before tenure.Position
+	last   tenure.Position
+
+	// numbers is the sequence numbers of the events. Ranges are dropped only as a whole, so the first may begin before the
+	// window. In the example, they are 10-12 and 15-17.
+	numbers []seqset.Range
+
+	// times dates the oldest event, for the lag in seconds. Consecutive events of the same second share the entry of the
+	// first, so times[0] applies to the oldest event even if its index is lower.
+	times []datedIndex
+
+	// ahead is the checkpoint's list of handled events from when the window was last empty. If an earlier owner has
+	// handled 13 and 14, the scheduler omits them, and forgets them once it is past them. A checkpoint at 11 must still
+	// list them, or the next owner would repeat them.
+	ahead []seqset.Range
 
 	settled  settledSet
-	rejected []*rejection[T] // ascending
+	rejected []*rejection[T] // the events that wait for their skip, by ascending index
 
-	// skipped is the sequence numbers of the skipped events after the last acknowledged one that the window has passed,
-	// or after the run's start. It includes those that earlier runs have skipped.
+	// skipped is the sequence numbers of the skipped events that can still count toward MaxConsecutiveSkips. In the
+	// example, 12 is in it from its skip until the window passes 15, whose Ack ends that series. A run begins with the
+	// events after its start that earlier runs have skipped.
 	skipped []seqset.Range
 
-	skipRecords []groups.SkippedEvent // of the next events, which wait until they are deleted
+	// skipRecords is set if the next events include some that were skipped before, as after a reset. Receive waits until
+	// [delivery.forgetSkips] has deleted these records.
+	skipRecords []groups.SkippedEvent
 
-	suspect      *suspect     // nil once that event or a later one is acknowledged
+	// These narrow down a failure over several runs, see [suspect].
+	suspect      *suspect     // left by the previous run, and nil once the window passes an Ack at or after it
 	nextSuspect  *suspect     // what this run leaves to the next, or nil
-	afterSuspect int          // the value of from when suspect became nil
+	afterSuspect int          // the value of from when suspect became nil, or 0 if the run had none
 	failed       *failedBatch // nil unless the next run may have to bisect
 
-	waitingSince time.Time // since when the handler owes an acknowledgement or a Receive, or zero
+	// waitingSince is when ackWait began to run. It is zero while the handler owes neither an Ack nor a Receive.
+	waitingSince time.Time
 }
 
 // datedIndex is the Time of the event at an index.
@@ -81,7 +108,8 @@ func (w *ackWindow[T]) oldestOr(other tenure.Position) tenure.Position {
 
 // add appends an event.
 func (w *ackWindow[T]) add(at tenure.Position, published time.Time) place {
-	// The last event may have been acknowledged hours ago.
+	// moveTo always leaves one entry in times. If the partition has been idle for hours since, that entry would make the
+	// new event look hours old.
 	if w.size() == 0 {
 		w.times = w.times[:0]
 	}
@@ -113,7 +141,9 @@ func (w *ackWindow[T]) reject(r *rejection[T]) {
 
 // dropRejected lets the window pass a rejected event, which is now skipped.
 func (w *ackWindow[T]) dropRejected(r *rejection[T]) {
-	// Only events that were rejected during the skip can precede it. So we move those, and not all the later ones.
+	// r was the first in the list when its skip began, but the handler may have rejected an earlier event since. If r is
+	// 12 in [11 12 15 16 ...], we move 11 into its place and drop the first element. Closing the hole from the other side
+	// would copy all later events for each skip.
 	copy(w.rejected[1:], w.rejected[:w.findRejected(r)])
 	w.rejected[0] = nil
 	w.rejected = w.rejected[1:]
@@ -135,7 +165,8 @@ func (w *ackWindow[T]) isOldestRejected() bool {
 	return w.isSkipDue() && w.rejected[0].place.index == w.from
 }
 
-// passSettled moves the window past the acknowledged and the skipped events at its start, and counts the former.
+// passSettled moves the window past the acknowledged and the skipped events at its start. It returns how many of them
+// were acknowledged.
 func (w *ackWindow[T]) passSettled() (acknowledged int) {
 	index := w.settled.firstGap
 	before := w.settled.beforeGap
@@ -151,7 +182,8 @@ func (w *ackWindow[T]) passSettled() (acknowledged int) {
 	acknowledged, last := w.acknowledgedUpTo(index, before)
 	w.moveTo(index, before)
 
-	// A success ends a series of skips, and at the suspect or after it, the caution.
+	// If 12 was skipped and 15 is acknowledged, that series of skips is over, and 12 no longer counts. And if the previous
+	// run failed at 15 or earlier, this one has got past that failure, so Receive may return full batches again.
 	if acknowledged > 0 {
 		w.skipped = endingAfter(tenure.At(last), w.skipped)
 
@@ -207,6 +239,9 @@ func (w *ackWindow[T]) addSkipped(number int64) {
 
 // neighbors returns the sequence numbers of the window's nearest events on each side of one, apart from those that are
 // skipped. If there is no later one, next is the window's end.
+//
+// If the window has 10 to 15, of which 11, 13 and 14 are skipped, the neighbors of 12 are 10 and 15. The three skips
+// between those are the series that a skip of 12 would extend.
 func (w *ackWindow[T]) neighbors(number int64) (previous, next int64, hasPrevious bool) {
 	next, hasNext := seqset.Next(w.numbers, w.skipped, number)
 	if !hasNext {
