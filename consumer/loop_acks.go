@@ -91,8 +91,8 @@ func (d *delivery[T]) forgetSkips() error {
 
 // acknowledge settles events, and marks the progress if the oldest one is among them.
 func (d *delivery[T]) acknowledge(settle func(*ackWindow[T])) {
-	// If the cancellation has interrupted a write, the handler may acknowledge an event that is not durable. So we ignore
-	// the Ack, and the event is delivered again.
+	// If the context is canceled during a write, the handler may still call Ack. We ignore that, and the event is
+	// delivered again, because its effect may have been interrupted.
 	if driver.IsCanceled(d.ownership.receiver.ctx) {
 		return
 	}
