@@ -25,10 +25,11 @@ import (
 //
 // etcd deletes the keys on a lease when the lease expires. If a process crashes, this releases everything that it
 // owned. A process that is only cut off from etcd loses its keys while it is still running, and has to notice that
-// before it happens. A Keeper grants a lease and renews it. A [Term] is the lifetime of one lease. It ends, by this
-// process's clock, before etcd can delete the lease's keys, and the keeper then grants a new lease. A term that has
-// ended never becomes valid again. Anything derived from it, such as a fence, must be checked again under the next
-// term.
+// before it happens.
+//
+// A [Term] is the lifetime of one lease. It ends, by this process's clock, before etcd can delete the lease's keys, and
+// the keeper then grants a new lease. A term that has ended never becomes valid again. Anything derived from it, such
+// as a fence, must be checked again under the next term.
 //
 //	keeper, err := lease.NewKeeper(ctx, client, &lease.Options{ReadKey: "/rates/"})
 //	...

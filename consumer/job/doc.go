@@ -68,7 +68,7 @@ also mark the errors of an outage as transient.
 A part should take at least 20 ms if etcd is nearby, and 100 ms if a write takes 5 ms. Each part waits for four writes
 to etcd, because parts are not claimed ahead. They start in the byte order of their IDs, so pad numbers with zeros.
 
-A job that works through an inbox keeps one group instead, and gives each version of a file its own part ID, such as
+A job that works through an inbox keeps the same group, and gives each version of a file its own part ID, such as
 "orders.csv@2026-05-01T12:00:00Z". Each Job.Run then handles what is new, and reports the parts that have failed, even
 in earlier runs. A part stays in the job after its file is replaced or deleted, so the handler must return nil if that
 version no longer exists.
