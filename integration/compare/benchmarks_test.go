@@ -76,6 +76,7 @@ var cases = []benchmarkCase{
 	{"load-idle", benchIdle},
 	{"job-size", benchJobSize},
 	{"job-river", benchRiver},
+	{"job-disk", benchRiverOnDisk},
 	{"store", benchStore},
 	{"three-nodes", benchThreeNodes},
 	{"writers", benchWriters},

@@ -30,6 +30,7 @@ type stage struct {
 
 	capacity int
 	each     time.Duration
+	syncs    bool // etcd waits for its disk
 }
 
 // work returns the function for a part, and channels that are closed when the first and the last measured one start.
@@ -59,8 +60,7 @@ func (s stage) withTenure(t *testing.T) (m measures) {
 			ids[i] = fmt.Sprintf("%06d", i)
 		}
 
-		// The Postgres of the tests does not wait for its disk either.
-		etcd := newApart(t, func(c *embed.Config) { c.UnsafeNoFsync = true })
+		etcd := newApart(t, func(c *embed.Config) { c.UnsafeNoFsync = !s.syncs })
 		group := newLoadGroup()
 		markFinished(t, etcd.client, group, ids[:s.finished])
 
@@ -189,16 +189,29 @@ func (s stage) withRiver(pool *pgxpool.Pool, cooldown time.Duration) candidate {
 	}
 }
 
-func benchRiver(t *testing.T, m mode) figures {
+// newRiverPool returns a pool for a Postgres with river's tables, which does not wait for its disk.
+func newRiverPool(t *testing.T) *pgxpool.Pool {
+	t.Helper()
+
 	pool := newPool(t, 8, 0)
 	migrator, err := rivermigrate.New(riverpgxv5.New(pool), &rivermigrate.Config{Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	_, err = migrator.Migrate(t.Context(), rivermigrate.DirectionUp, nil)
 	require.NoError(t, err)
 
+	return pool
+}
+
+func largeStage(m mode) stage {
+	return stage{parts: pick(m, largeJob, 400), measured: pick(m, 304, 32), capacity: 8, each: 20 * time.Millisecond}
+}
+
+func benchRiver(t *testing.T, m mode) figures {
+	pool := newRiverPool(t)
+
 	all := make(figures)
 	for name, of := range map[string]stage{
-		"large": {parts: pick(m, largeJob, 400), measured: pick(m, 304, 32), capacity: 8, each: 20 * time.Millisecond},
+		"large": largeStage(m),
 		"wide":  {parts: 3200, measured: pick(m, 3000, 400), capacity: 200, each: 100 * time.Millisecond},
 		"short": {parts: 102, measured: pick(m, 100, 10), capacity: 2, each: time.Millisecond},
 	} {
@@ -208,4 +221,46 @@ func benchRiver(t *testing.T, m mode) figures {
 	}
 
 	return all
+}
+
+// benchRiverOnDisk compares with the tuned river while both servers sync their logs.
+func benchRiverOnDisk(t *testing.T, m mode) figures {
+	pool := newRiverPool(t)
+	for _, statement := range []string{"alter system set fsync = on", "select pg_reload_conf()"} {
+		_, err := pool.Exec(t.Context(), statement)
+		require.NoError(t, err)
+	}
+
+	require.Eventually(t, func() bool {
+		var fsync string
+		return pool.QueryRow(t.Context(), "show fsync").Scan(&fsync) == nil && fsync == "on"
+	}, time.Minute, 10*time.Millisecond)
+
+	all := figures{"write": alone(timeSyncedPuts(t)...)}
+	for name, of := range map[string]stage{
+		"large":  largeStage(m),
+		"single": {parts: 302, measured: pick(m, 300, 10), capacity: 1},
+	} {
+		of.syncs = true
+		s := interleave(t, m.rounds(), of.withTenure, of.withRiver(pool, time.Millisecond))
+		all[name] = moreIsBetter(s[0][rate], s[1][rate])
+	}
+
+	return all
+}
+
+// timeSyncedPuts returns the milliseconds that single puts take on an etcd that syncs.
+func timeSyncedPuts(t *testing.T) []float64 {
+	t.Helper()
+	etcd := newApart(t)
+
+	took := make([]float64, 200)
+	for i := range took {
+		took[i] = 1e3 * seconds(func() {
+			_, err := etcd.client.Put(t.Context(), "key", checkpointValue)
+			require.NoError(t, err)
+		})
+	}
+
+	return took
 }

@@ -76,7 +76,18 @@ func (s *Server) init(fill func(s *Server) *exec.Cmd) error {
 	if out, err := create.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", filepath.Base(create.Path), err, out)
 	}
-	var err error
+
+	// The machine does not crash. Unlike a flag, this file can be overridden with ALTER SYSTEM.
+	file := filepath.Join(s.data(), "postgresql.conf")
+	settings, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+
+	if err := s.write(file, string(settings)+"fsync = off\n"); err != nil {
+		return err
+	}
+
 	if s.port, err = freePort(); err != nil {
 		return err
 	}
@@ -138,8 +149,7 @@ func (s *Server) command(name string, args ...string) *exec.Cmd {
 // standby, it also waits until replication has started.
 func (s *Server) Start() error {
 	cmd := s.command("postgres", "-D", s.data(), "-p", s.port, "-c", "listen_addresses=127.0.0.1",
-		"-c", "unix_socket_directories=", "-c", "max_connections=300", "-c", "wal_retrieve_retry_interval=100ms",
-		"-c", "fsync=off") // The machine does not crash.
+		"-c", "unix_socket_directories=", "-c", "max_connections=300", "-c", "wal_retrieve_retry_interval=100ms")
 	log, err := cmd.StderrPipe()
 	if err != nil {
 		return fmt.Errorf("start Postgres: %w", err)
