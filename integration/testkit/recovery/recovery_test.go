@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/defaults"
 )
 
+// The targets limit the outcome. They can be met without some mechanisms of decision 110, which have unit tests.
 func TestRecovery_MeetsTargets(t *testing.T) {
 	t.Parallel()
 
@@ -30,23 +31,39 @@ func TestRecovery_MeetsTargets(t *testing.T) {
 	for name, c := range Cases() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			target := targets[name]
-
-			// Each run must settle. But up to one in five misses a target because of the members' jitter.
-			var missed []Result
-			for range 7 {
-				result := c.Run(t)
-				require.True(t, result.IsSettled, "%+v", result)
-
-				if result.Time <= target.Time && result.Claims <= target.Claims {
-					return
-				}
-
-				missed = append(missed, result)
-			}
-
-			t.Errorf("want at most %v and %v claims per partition, got %+v", target.Time, target.Claims, missed)
+			requireMedianMeets(t, c, targets[name])
 		})
+	}
+}
+
+// requireMedianMeets repeats a case until it is clear whether most runs meet the target. Each run must settle.
+//
+// The members' jitter makes some runs miss. If one in six does, a median of three would fail one test in 14. So this is
+// a sequential test, which ends when either outcome has a lead. At that rate, it takes three runs on average, and fails
+// one test in 3,000. If half of the runs miss, it fails 29 % of the tests, and if four in five do, 94 %.
+func requireMedianMeets(t *testing.T, c Case, target Result) {
+	t.Helper()
+
+	const (
+		leadToPass = 2
+		leadToFail = 5
+	)
+
+	var met, missed []Result
+	for len(met)-len(missed) < leadToPass {
+		result := c.Run(t)
+		require.True(t, result.IsSettled, "%+v", result)
+
+		if result.Time <= target.Time && result.Claims <= target.Claims {
+			met = append(met, result)
+		} else {
+			missed = append(missed, result)
+		}
+
+		if len(missed)-len(met) >= leadToFail {
+			t.Fatalf("want a median of at most %v and %v claims per partition, but %d of %d runs missed: %+v",
+				target.Time, target.Claims, len(missed), len(met)+len(missed), missed)
+		}
 	}
 }
 
