@@ -33,20 +33,30 @@ type fleet struct {
 	capacity etcdsim.Capacity // of the case
 	links    []*etcdsim.Link  // one for each member
 	requests requests
+	group    tenure.Group
 	source   balancer.Source
+	ownerIDs map[int]string
+
+	// A test may change these before it starts members.
+	options balancer.Options
+	handler balancer.Handler
+	delay   time.Duration // of each message between a member and etcd
 
 	ctx     context.Context
 	cancel  context.CancelFunc
+	leaves  []context.CancelFunc // one for each member, in the order of links
 	running sync.WaitGroup
 
-	mu        sync.Mutex
-	handled   map[string]*balancer.Partition // by ID
-	shares    map[string]int                 // running handlers, by owner ID
-	owners    map[string]string              // the latest one, by partition ID
-	starts    int
-	moves     int
-	countedAt time.Time // when the counts were reset
-	changedAt time.Time // when a handler last started or returned
+	mu         sync.Mutex
+	handled    map[string]*balancer.Partition // by ID
+	shares     map[string]int                 // running handlers, by owner ID
+	owners     map[string]string              // the latest one, by partition ID
+	tokens     map[string]int64               // the latest fencing token, by partition ID
+	starts     int
+	moves      int
+	countedAt  time.Time // when the counts were reset
+	changedAt  time.Time // when a handler last started or returned
+	returnedAt time.Time // when a handler last returned
 }
 
 func newFleet(t *testing.T, size size, capacity etcdsim.Capacity) *fleet {
@@ -65,10 +75,15 @@ func newFleet(t *testing.T, size size, capacity etcdsim.Capacity) *fleet {
 		size:      size,
 		etcd:      etcdsim.New(t, rand.Uint64()),
 		capacity:  capacity,
+		group:     tenure.NewGroup("orders", "billing"),
+		ownerIDs:  make(map[int]string),
 		source:    balancer.Fixed(ids...),
+		options:   balancer.Options{LeaseTTL: defaults.MinLeaseTTL, Logger: zap.NewNop()},
+		handler:   idle,
 		handled:   make(map[string]*balancer.Partition),
 		shares:    make(map[string]int),
 		owners:    make(map[string]string),
+		tokens:    make(map[string]int64),
 		countedAt: time.Now(),
 	}
 
@@ -80,25 +95,36 @@ func newFleet(t *testing.T, size size, capacity etcdsim.Capacity) *fleet {
 // start starts further members, each with its own client.
 func (f *fleet) start(count int) {
 	for range count {
+		owner := f.ownerID(len(f.links))
 		client, link := f.etcd.Client(f.requests.intercept)
+		link.Delay(f.delay)
 		f.links = append(f.links, link)
 
-		owner := fmt.Sprintf("billing-7d9f8b6c5-%08x", rand.Uint32())
-		member, err := balancer.New(client, tenure.NewGroup("orders", "billing"), f.source, f.handlerOf(owner),
-			&balancer.Options{
-				OwnerID:  owner,
-				LeaseTTL: defaults.MinLeaseTTL,
-				Logger:   zap.NewNop(),
-				Driver:   &driver.Config{Clock: testkit.Clock(), Lock: new(identity.Lock)},
-			})
+		options := f.options
+		options.OwnerID = owner
+		options.Driver = &driver.Config{Clock: testkit.Clock(), Lock: new(identity.Lock)}
+
+		member, err := balancer.New(client, f.group, f.source, f.handlerOf(owner), &options)
 		require.NoError(f.t, err)
+
+		ctx, leave := context.WithCancel(f.ctx)
+		f.leaves = append(f.leaves, leave)
 
 		f.running.Go(func() {
 			// On an overloaded etcd, a member may fail to leave cleanly.
-			err := member.Run(f.ctx)
-			assert.Error(f.t, f.ctx.Err(), "%s has ended by itself: %v", owner, err)
+			err := member.Run(ctx)
+			assert.Error(f.t, ctx.Err(), "%s has ended by itself: %v", owner, err)
 		})
 	}
+}
+
+// ownerID returns the owner ID of the member with the given index, which need not have started yet.
+func (f *fleet) ownerID(member int) string {
+	if f.ownerIDs[member] == "" {
+		f.ownerIDs[member] = fmt.Sprintf("billing-7d9f8b6c5-%08x", rand.Uint32())
+	}
+
+	return f.ownerIDs[member]
 }
 
 func (f *fleet) stop() {
@@ -112,10 +138,14 @@ func (f *fleet) handlerOf(owner string) balancer.Handler {
 		f.handlerStarted(owner, p)
 		defer f.handlerReturned(owner, p)
 
-		<-ctx.Done()
-
-		return nil
+		return f.handler(ctx, p)
 	}
+}
+
+func idle(ctx context.Context, _ *balancer.Partition) error {
+	<-ctx.Done()
+
+	return nil
 }
 
 func (f *fleet) handlerStarted(owner string, p *balancer.Partition) {
@@ -126,11 +156,16 @@ func (f *fleet) handlerStarted(owner string, p *balancer.Partition) {
 		f.t.Errorf("%s starts a second handler of partition %s", owner, p.ID())
 	}
 
+	if previous := f.tokens[p.ID()]; p.FencingToken() <= previous {
+		f.t.Errorf("%s starts partition %s with fencing token %d, after %d", owner, p.ID(), p.FencingToken(), previous)
+	}
+
 	if previous := f.owners[p.ID()]; previous != "" && previous != owner {
 		f.moves++
 	}
 
 	f.owners[p.ID()] = owner
+	f.tokens[p.ID()] = p.FencingToken()
 	f.handled[p.ID()] = p
 	f.shares[owner]++
 	f.starts++
@@ -143,6 +178,7 @@ func (f *fleet) handlerReturned(owner string, p *balancer.Partition) {
 
 	delete(f.handled, p.ID())
 	f.changedAt = time.Now()
+	f.returnedAt = f.changedAt
 
 	f.shares[owner]--
 	if f.shares[owner] == 0 {
