@@ -5,10 +5,16 @@ package defects
 import "github.com/tenure-go/tenure/integration/internal/build"
 
 // planning returns the defects in the planner's rules for multiple streams, rollouts and partitions that a member
-// cannot claim.
+// cannot claim, and in how fast a plan takes effect.
 func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/placement"
 	return []Defect{
+		{"A large batch of claims is sent 500 ms late", []build.Edit{
+			edit("balancer", "claim.go", `		won, err := e.store.Claim(`, `		if len(ids) > 128 {
+			time.Sleep(500 * time.Millisecond)
+		}
+		won, err := e.store.Claim(`),
+		}, Finder{"integration/testkit/recovery", "TestHandover_AfterJoinAndLeaveIsTimely"}},
 		{"Unowned partitions wait for the planner's turn", []build.Edit{
 			edit(planner, "planner.go", `Tally: p.tally(w)}`, `Tally: p.tally(w), Turn: p.siblings.Revision}`),
 		}, Finder{simulated, "TestStreams_UnownedPartitionsDoNotWaitForTurn"}},

@@ -1,5 +1,5 @@
 // Package recovery measures how a fleet starts and recovers on a simulated etcd with a finite capacity. Its tests
-// limit the counts, and "make bench" publishes them.
+// limit the counts, and "make bench" publishes them. They also check G6's bounds, and paced claims under faults.
 //
 // Most cases stand for 200 members with 10,000 partitions and the default options. To save time, they run with a
 // quarter of the members, of the partitions and of etcd's CPU, which changes the results by a few percent. The order
