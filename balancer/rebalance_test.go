@@ -12,10 +12,8 @@ import (
 
 // On a real etcd, eight members that start together share 128 partitions within a second.
 func TestColdStart_TakesUnderOneSecond(t *testing.T) {
-	testkit.Within(t, time.Second, func(t *testing.T) time.Duration {
-		took := coldStart(newFleet(t, etcdtest.Shared(), 128))
-		t.Logf("balanced after %v", took)
-		return took
+	testkit.Within(t, time.Second, func(t *testing.T) testkit.Interval {
+		return coldStart(newFleet(t, etcdtest.Shared(), 128))
 	})
 }
 
@@ -29,7 +27,7 @@ func TestColdStart_ClaimsEachPartitionOnce(t *testing.T) {
 }
 
 // coldStart starts eight members together, and returns the time until they are balanced.
-func coldStart(f *fleet) time.Duration {
+func coldStart(f *fleet) testkit.Interval {
 	f.t.Helper()
 	f.ttl = longTTL
 	members := f.makeIdleMembers(8)
@@ -40,7 +38,7 @@ func coldStart(f *fleet) time.Duration {
 	}
 	f.awaitBalanced(len(members))
 
-	return time.Since(began)
+	return testkit.Since(began)
 }
 
 // The planner takes partitions from the existing members for one that joins. CONTRIBUTING.md quotes this test.

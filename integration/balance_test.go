@@ -26,7 +26,7 @@ func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 
 	const limit = 100 * time.Millisecond
-	testkit.Within(t, limit, func(t *testing.T) time.Duration {
+	testkit.Within(t, limit, func(t *testing.T) testkit.Interval {
 		// Three members handle 64 busy partitions.
 		group := newProcessGroup(t, startEtcdProcess(t), 64, func(config *member.Config) {
 			config.TTL = steadyTTL // A lost lease would repeat events.
@@ -51,7 +51,7 @@ func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
 		require.Zero(t, stats.NotCheckpointed, "events without a checkpoint")
 
 		t.Logf("%d events handled once each; %d checkpoints; %d partitions handled again %v after the last drain",
-			stats.Events, stats.Checkpoints, len(owned), handover.Round(time.Millisecond))
+			stats.Events, stats.Checkpoints, len(owned), handover.Length.Round(time.Millisecond))
 		return handover
 	})
 }
@@ -68,13 +68,14 @@ func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
 	)
 	endpoints := startEtcdProcess(t)
 
-	slowestTakeover := func(t *testing.T) time.Duration {
+	slowestTakeover := func(t *testing.T) testkit.Interval {
 		group := newProcessGroup(t, endpoints, 16)
 		running := []string{"a", "b", "c"}
 		group.start(running...)
 		group.awaitShared(running...)
 
 		var takeovers []time.Duration
+		var slowest testkit.Interval
 		for round := range kills {
 			// The oldest member is killed. The others claim its partitions once its lease has expired.
 			victim := running[0]
@@ -82,6 +83,9 @@ func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
 			killedAt := group.signal(victim, syscall.SIGKILL)
 			claimedAt := group.awaitReassigned(victim, owned)
 			takeovers = append(takeovers, (claimedAt - killedAt).Round(time.Millisecond))
+			if claimedAt-killedAt > slowest.Length {
+				slowest = intervalBetween(killedAt, claimedAt)
+			}
 
 			// A member with a new owner ID replaces it. The last ones will not be killed, but leave.
 			if round >= kills-len(running) {
@@ -100,7 +104,7 @@ func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
 		require.Zero(t, stats.NotCheckpointed, "events without a checkpoint")
 
 		t.Logf("new owners after %v; %d of %d events handled again", takeovers, stats.Repeated, stats.Events)
-		return slices.Max(takeovers)
+		return slowest
 	}
 
 	t.Run("groups", func(t *testing.T) {
@@ -122,7 +126,7 @@ func TestGroup_HandsOverThousandPartitionsInTime(t *testing.T) {
 		maxWrites  = partitions / 16
 		limit      = 250 * time.Millisecond
 	)
-	testkit.Within(t, limit, func(t *testing.T) time.Duration {
+	testkit.Within(t, limit, func(t *testing.T) testkit.Interval {
 		// Two members have 1,024 partitions each. There are no events, so that only the handover uses CPU time.
 		group := newProcessGroup(t, startEtcdProcess(t), 2*partitions, func(config *member.Config) {
 			config.TTL = 10 * time.Second
@@ -145,7 +149,8 @@ func TestGroup_HandsOverThousandPartitionsInTime(t *testing.T) {
 		group.leave("b")
 
 		// Releases and claims are batched. Unlike the time, that can be checked even on an overloaded machine.
-		t.Logf("handled again %v after the last drain, in %d transactions", handover.Round(time.Millisecond), writes)
+		t.Logf("handled again %v after the last drain, in %d transactions",
+			handover.Length.Round(time.Millisecond), writes)
 		require.LessOrEqual(t, writes, int64(maxWrites))
 		return handover
 	})

@@ -62,7 +62,7 @@ func TestConsume_TakesOverFromKilledProcess(t *testing.T) {
 		limit = ttl + time.Second
 	)
 	eachStream(t, func(t *testing.T, newStream func(*testing.T) stream) {
-		testkit.Within(t, limit, func(t *testing.T) time.Duration {
+		testkit.Within(t, limit, func(t *testing.T) testkit.Interval {
 			f := newFleet(t, newStream(t), etcdtest.Start(t).Endpoints(), "--ttl", ttl.String())
 			f.start("a", "b", "c")
 			f.awaitShared("a", "b", "c")
@@ -94,7 +94,7 @@ func TestConsume_TakesOverFromKilledProcess(t *testing.T) {
 
 			t.Logf("others read %d partitions of the killed consumer after at most %v (limit %v); %d of %d events repeated",
 				len(owned), longest.Round(time.Millisecond), limit, f.repeated, events)
-			return longest
+			return testkit.Interval{Start: killedAt, Length: longest}
 		})
 	})
 }

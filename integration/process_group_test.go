@@ -18,6 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
@@ -322,7 +323,7 @@ func (c *processGroup) awaitReassigned(from string, held []string) (last time.Du
 
 // handoverTime returns the time between the return of a stopped member's last handler and the start of the last handler
 // for its partitions.
-func (c *processGroup) handoverTime(left string, held []string) time.Duration {
+func (c *processGroup) handoverTime(left string, held []string) testkit.Interval {
 	c.t.Helper()
 	c.await(fmt.Sprintf("others handle the partitions of %s", left), func() bool {
 		return !slices.ContainsFunc(held, func(partition string) bool { return c.handler[partition] == left })
@@ -340,5 +341,10 @@ func (c *processGroup) handoverTime(left string, held []string) time.Duration {
 			}
 		}
 	})
-	return started - returned
+	return intervalBetween(returned, started)
+}
+
+// intervalBetween converts two readings of [member.Now].
+func intervalBetween(from, to time.Duration) testkit.Interval {
+	return testkit.Interval{Start: time.Now().Add(from - member.Now()), Length: to - from}
 }

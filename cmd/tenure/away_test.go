@@ -47,7 +47,7 @@ func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testkit.Within(t, drainTimeout+runTTL+runTTL/10, func(t *testing.T) time.Duration {
+			testkit.Within(t, drainTimeout+runTTL+runTTL/10, func(t *testing.T) testkit.Interval {
 				f := newFleet(t, 2)
 				f.ttl = runTTL
 				etcd := faultproxy.New(t, strings.TrimPrefix(f.endpoints, "http://"))
@@ -82,7 +82,7 @@ func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 					_ = each.ended() // Members fail, because they do not know whether etcd has released their partitions.
 				}
 				require.NoError(t, <-top.ended)
-				return time.Since(began)
+				return testkit.Since(began)
 			})
 		})
 	}

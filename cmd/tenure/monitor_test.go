@@ -34,7 +34,7 @@ func TestMonitor_RejectsInvalidFlags(t *testing.T) {
 // A monitor that has lost its network does not wait for its query of an event hub, nor for etcd.
 func TestMonitor_StopsWithoutNetwork(t *testing.T) {
 	t.Parallel()
-	testkit.Within(t, 10*time.Second, func(t *testing.T) time.Duration {
+	testkit.Within(t, 10*time.Second, func(t *testing.T) testkit.Interval {
 		f, secrets := newFleet(t, 0), t.TempDir()
 		hub, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 		require.NoError(t, err)
@@ -56,6 +56,6 @@ func TestMonitor_StopsWithoutNetwork(t *testing.T) {
 		began := time.Now()
 		monitor.signal(syscall.SIGTERM)
 		require.NoError(t, monitor.ended())
-		return time.Since(began)
+		return testkit.Since(began)
 	})
 }

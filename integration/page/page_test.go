@@ -4,6 +4,7 @@ package page
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -144,30 +145,43 @@ func start(t *testing.T, partitions int) (f *fakeGroup, b *browserPage, etcd *et
 	return f, b, etcd, process
 }
 
-// The page shows a move within 200 ms of its commit. The fastest of ten attempts counts, because a busy machine slows
-// the others down.
+// maxCacheTime is how long the monitor may serve a group's previous state after it has computed it.
+const maxCacheTime = time.Second
+
+// The page shows a move in a quiet group within 200 ms of its commit.
 func TestPage_ShowsMovesPromptly(t *testing.T) {
-	testkit.Within(t, 200*time.Millisecond, fastestOfTenMoves)
+	testkit.Within(t, 200*time.Millisecond, func(t *testing.T) testkit.Interval { return medianMove(t, maxCacheTime) })
 }
 
-func fastestOfTenMoves(t *testing.T) time.Duration {
+// A move that follows another one also waits for the monitor's cache.
+func TestPage_ShowsSuccessiveMovesAfterCacheTime(t *testing.T) {
+	testkit.Within(t, maxCacheTime+200*time.Millisecond, func(t *testing.T) testkit.Interval { return medianMove(t, 0) })
+}
+
+// medianMove moves a partition five times, each after a pause, and returns the median time until the page shows it.
+func medianMove(t *testing.T, pause time.Duration) testkit.Interval {
 	f, b, _, _ := start(t, 8)
 	b.Run(`location.hash = "#/`+group+`"`, nil)
 	b.Shows("#partitions", "billing-3")
-	fastest := time.Hour
-	for i := range 10 {
+
+	var moves []testkit.Interval
+	for i := range 5 {
+		<-time.After(pause)
+
 		f.own("5", "mover-"+strconv.Itoa(i), "billing-1", "to balance")
-		committed := time.Now().UnixMilli()
+		committed := time.Now()
 		b.Await(fmt.Sprintf(`document.querySelector("#partitions tbody").innerText.includes("mover-%d") &&
 			(window.seen = Date.now())`, i))
 		var seen int64
 		b.Run("window.seen", &seen)
-		fastest = min(fastest, time.Duration(seen-committed)*time.Millisecond)
+		moves = append(moves, testkit.Interval{Start: committed, Length: time.UnixMilli(seen).Sub(committed)})
 	}
-	t.Logf("a move was shown after %v", fastest)
-	b.Shows("#changes", "partition 5 mover-8 → mover-9: to balance")
+	b.Shows("#changes", "partition 5 mover-3 → mover-4: to balance")
 
-	return fastest
+	slices.SortFunc(moves, func(a, b testkit.Interval) int { return cmp.Compare(a.Length, b.Length) })
+	t.Logf("moves were shown after %v to %v", moves[0].Length, moves[len(moves)-1].Length)
+
+	return moves[len(moves)/2]
 }
 
 // The page shows the planner, and the partitions that are moving.

@@ -5,35 +5,151 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
-
-	"github.com/stretchr/testify/require"
 )
 
-// maxTries is the maximum number of times that a scenario runs.
-const maxTries = 5
+// Interval is the part of a scenario to which a time limit applies.
+type Interval struct {
+	Start  time.Time
+	Length time.Duration
+}
 
-// Within runs a scenario in a subtest, and fails unless the duration that it returns is below the limit. If CPU or disk
-// stalls explain the excess, Within runs the scenario again. If they do in every try, the machine is too overloaded to
-// check the limit, so Within logs the measurements and skips the test. It also skips the test with -short.
-func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) time.Duration) {
+// Since returns the interval from start until now.
+func Since(start time.Time) Interval { return Interval{Start: start, Length: time.Since(start)} }
+
+// Within runs a scenario in a subtest, and checks that the interval that it returns is shorter than the limit.
+//
+// A miss fails the test, unless CPU or disk stalls during that interval explain the excess. In that case, Within runs
+// the scenario again, and passes once most tries have met the limit. After three such misses, the machine is too
+// overloaded to check the limit, and the test is skipped. So check a guarantee in virtual time too.
+//
+// Within also skips the test with -short.
+func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) Interval) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("measures wall-clock time")
 	}
-	for try := range maxTries {
-		var took time.Duration
-		before, began := stalled(), time.Now()
-		passed := t.Run(strconv.Itoa(try), func(t *testing.T) { took = scenario(t) })
-		if !passed || took < limit {
+
+	var tries []try
+	for {
+		var measured Interval
+		var passed bool
+		stalls := recordStalls(func() {
+			passed = t.Run(strconv.Itoa(len(tries)), func(t *testing.T) { measured = scenario(t) })
+		})
+		if !passed {
 			return
 		}
-		stall := stalled() - before
-		t.Logf("took %v, limit %v; processes waited for the machine for %v of %v", took, limit, stall, time.Since(began))
-		require.Less(t, took-stall, limit)
+
+		latest := try{took: measured.Length, stalled: stalls.during(measured)}
+		tries = append(tries, latest)
+		t.Logf("took %v, limit %v; processes were stalled for %v of that", latest.took, limit, latest.stalled)
+
+		switch judge(tries, limit) {
+		case met:
+			return
+		case missed:
+			t.Fatalf("want less than %v, got %v, of which stalls explain %v", limit, latest.took, latest.stalled)
+		case overloaded:
+			t.Skipf("the machine was overloaded in %d tries, so the limit of %v was not checked", maxExcused, limit)
+		case undecided:
+		}
 	}
-	t.Skipf("the machine was overloaded in all %d tries, so the limit of %v was not checked", maxTries, limit)
+}
+
+// try is the measurement of one run of a scenario.
+type try struct{ took, stalled time.Duration }
+
+type verdict int
+
+const (
+	undecided verdict = iota
+	met
+	missed
+	overloaded
+)
+
+// maxExcused is the number of excused misses after which the median of five tries cannot meet the limit.
+const maxExcused = 3
+
+func judge(tries []try, limit time.Duration) verdict {
+	var timely, excused int
+	for _, each := range tries {
+		switch {
+		case each.took < limit:
+			timely++
+		case each.took-each.stalled < limit:
+			excused++
+		default:
+			return missed
+		}
+	}
+
+	switch {
+	case timely > excused:
+		return met
+	case excused >= maxExcused:
+		return overloaded
+	default:
+		return undecided
+	}
+}
+
+// stallHistory holds samples of [stalled], oldest first. A scenario cannot take them itself, because it may learn only
+// afterwards, from the reports of other processes, when its interval began.
+type stallHistory []stallSample
+
+type stallSample struct {
+	at    time.Time
+	total time.Duration
+}
+
+// samplePeriod spans several ticks of the kernel, which drops the stalls between reads that are less than one apart.
+const samplePeriod = 25 * time.Millisecond
+
+// recordStalls samples the machine's stalls while it calls run.
+func recordStalls(run func()) stallHistory {
+	var history stallHistory
+	sample := func() { history = append(history, stallSample{total: stalled(), at: time.Now()}) }
+	sample()
+
+	done := make(chan struct{})
+	var sampler sync.WaitGroup
+	sampler.Go(func() {
+		for {
+			select {
+			case <-time.After(samplePeriod):
+				sample()
+			case <-done:
+				sample()
+				return
+			}
+		}
+	})
+
+	func() {
+		defer sampler.Wait()
+		defer close(done)
+		run()
+	}()
+
+	return history
+}
+
+// during returns the stalls in an interval. Those between two samples count for no longer than the interval overlaps
+// that period.
+func (h stallHistory) during(interval Interval) (total time.Duration) {
+	for i := 1; i < len(h); i++ {
+		from := max(h[i-1].at.Sub(interval.Start), 0)
+		to := min(h[i].at.Sub(interval.Start), interval.Length)
+		if from < to {
+			total += min(h[i].total-h[i-1].total, to-from)
+		}
+	}
+
+	return total
 }
 
 // stalled returns the total time since boot in which at least one process waited for a CPU or a disk. It reads Linux's
