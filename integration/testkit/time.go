@@ -21,9 +21,9 @@ func Since(start time.Time) Interval { return Interval{Start: start, Length: tim
 
 // Within runs a scenario in a subtest, and checks that the interval that it returns is shorter than the limit.
 //
-// A miss fails the test, unless CPU or disk stalls during that interval explain the excess. In that case, Within runs
-// the scenario again, and passes once most tries have met the limit. After three such misses, the machine is too
-// overloaded to check the limit, and the test is skipped. So check a guarantee in virtual time too.
+// A miss fails the test, unless CPU or disk stalls during that interval may explain the excess. In that case, Within
+// runs the scenario again, and passes once most tries have met the limit. After three misses, it fails if the stalls
+// fully explain none of them, and otherwise skips the test. So check a guarantee in virtual time too.
 //
 // Within also skips the test with -short.
 func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) Interval) {
@@ -53,7 +53,7 @@ func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) Inter
 		case missed:
 			t.Fatalf("want less than %v, got %v, of which stalls explain %v", limit, latest.took, latest.stalled)
 		case overloaded:
-			t.Skipf("the machine was overloaded in %d tries, so the limit of %v was not checked", maxExcused, limit)
+			t.Skipf("the machine was overloaded in %d tries, so the limit of %v was not checked", maxMisses, limit)
 		case undecided:
 		}
 	}
@@ -71,26 +71,32 @@ const (
 	overloaded
 )
 
-// maxExcused is the number of excused misses after which the median of five tries cannot meet the limit.
-const maxExcused = 3
+// maxMisses is the number of misses after which the median of five tries cannot meet the limit.
+const maxMisses = 3
 
 func judge(tries []try, limit time.Duration) verdict {
-	var timely, excused int
+	var timely, excused, doubtful int
 	for _, each := range tries {
 		switch {
 		case each.took < limit:
 			timely++
 		case each.took-each.stalled < limit:
 			excused++
+		case each.took-2*each.stalled < limit:
+			// The kernel averages stalls over the busy CPUs. If processes queue for one of two, it reports half of their
+			// wait, so a single such miss proves nothing.
+			doubtful++
 		default:
 			return missed
 		}
 	}
 
 	switch {
-	case timely > excused:
+	case timely > excused+doubtful:
 		return met
-	case excused >= maxExcused:
+	case doubtful >= maxMisses:
+		return missed
+	case excused+doubtful >= maxMisses:
 		return overloaded
 	default:
 		return undecided
