@@ -219,6 +219,8 @@ type connection struct {
 	epoch   int
 	changed error
 
+	inherited []seqset.Range // what was already applied when it resumed
+
 	// Record must not block, so it does not use the world's mutex. Writers hold both.
 	mu             sync.Mutex
 	id, generation string
@@ -314,8 +316,22 @@ func (c *connection) Resume(ctx context.Context, generation string, adopt bool) 
 
 	c.adopts = adopt
 	c.beginEpoch(c.log.database.open(generation, adopt))
+	c.inherited = slices.Clone(c.known)
 
 	return nil
+}
+
+// isReplaying reports whether the event that follows the stored checkpoint was applied before the ledger resumed. c may
+// be nil.
+func (c *connection) isReplaying() bool {
+	if c == nil {
+		return false
+	}
+
+	l := c.log
+	next := find(l.events, func(e *event) bool { return e.fate != fateGone && !l.covers(e) })
+
+	return next != nil && seqset.Has(c.inherited, next.number)
 }
 
 func (c *connection) beginEpoch(generation string) {

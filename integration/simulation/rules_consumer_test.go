@@ -154,7 +154,7 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 
 	// After a reset, a ledger first gets the events that it has applied, and may have to store a checkpoint after each.
 	var replayedUpTo tenure.Position
-	if w.excuses(limitCount, in.hasLedger() && in.CheckpointCount > 0) {
+	if w.excuses(limitCount, in.CheckpointCount > 0 && r.ledger.isReplaying()) {
 		replayedUpTo = l.checkpoint.Position
 	}
 
