@@ -50,8 +50,6 @@ func (m *member) newToEnd(handler consumer.Handler[*event]) (*toEnd, error) {
 	// The other rules have to know that the member leaves. If that canceled the call, one that gives up would have a
 	// reason, and one that hangs would return.
 	stop := func() {
-		defer m.process.w.lock()()
-
 		c.ignoreStop()
 		m.process.stop()
 	}
@@ -59,14 +57,23 @@ func (m *member) newToEnd(handler consumer.Handler[*event]) (*toEnd, error) {
 	options := m.consumerOptions()
 	options.Driver = options.Driver.Copy()
 	options.Driver.OnRemaining = func(partitions int, _ int64) {
+		defer m.process.w.lock()()
+
 		if partitions == 0 {
 			stop()
 		}
 	}
 
-	// It also leaves if a partition is recreated. Until its drain is over, only the log shows that.
+	// It also leaves if a partition has lost its end. Until its drain is over, only the log shows that. If it leaves
+	// for no reason, the rules still expect it to keep its partitions.
 	options.Logger = options.Logger.WithOptions(zap.Hooks(func(entry zapcore.Entry) error {
-		if entry.Message == "leaving the group" {
+		if entry.Message != "leaving the group" {
+			return nil
+		}
+
+		defer m.process.w.lock()()
+
+		if slices.ContainsFunc(m.group.partitions, c.hasLostEnd) {
 			stop()
 		}
 
@@ -134,6 +141,14 @@ func (c *toEnd) mayAwait(p *partition) bool {
 	pause := decode[groups.Control](p.group.records["control/pause/"+p.id])
 
 	return !isComparable || at.SequenceNumber() < end.Latest.SequenceNumber() || pause.Survived != ""
+}
+
+// hasLostEnd reports whether a partition gives the call a reason to give up.
+func (c *toEnd) hasLostEnd(p *partition) bool {
+	// An operator may resume a truncated partition between the call's read and its leave.
+	wasPausedAsTruncated := p.log.truncatedAt > 0 && p.log.pausedAt > 0
+
+	return wasPausedAsTruncated || c.wasRecreated(p)
 }
 
 // wasRecreated reports whether the partition has another generation than its end.
