@@ -38,6 +38,8 @@ func generate(seed uint64) scenario {
 	g.chooseOptions()
 
 	switch n := g.random.IntN(30); {
+	case n < 1 && g.oneIn(2):
+		g.aroundEnd()
 	case n < 5:
 		g.aroundConsumer()
 	case n < 8:
@@ -225,6 +227,22 @@ func (g *generator) aroundPositions() {
 		g.actions = pick(g, []string{"poison", "reset", "restore"}, []string{"poison", "reset", "restore"},
 			[]string{"empty database", "poison"})
 	}
+}
+
+// aroundEnd is about calls of RunToEnd that find a truncation before the partition's owner does.
+func (g *generator) aroundEnd() {
+	spec := g.consumer()
+	for !spec.Program.Bounds || spec.Program.Hub || spec.Program.hasLedger() {
+		spec = g.consumer()
+	}
+
+	spec.Input.Backlog = 60
+	g.s.Groups = []groupSpec{spec}
+
+	// A truncation matters only once there is a checkpoint beyond it.
+	g.isCalm = false
+	g.pace = 20 * second
+	g.actions = slices.Concat([]string{"truncate", "truncate", "to end"}, some(g, 1, "poison", "crash", "recreate"))
 }
 
 // aroundLoop is about programs that acknowledge their events themselves, some of them only once a minute.
