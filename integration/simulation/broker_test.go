@@ -316,6 +316,11 @@ func (s stream) bounds(ctx context.Context, id string) (consumer.Bounds, error) 
 	l := s.m.group.partition(id).log
 	l.askedAt = w.now()
 
+	end, exits := s.m.runner.(*toEnd)
+	if exits {
+		end.asks()
+	}
+
 	reached := l.reached()
 	if err := s.connect(ctx, l); err != nil {
 		return consumer.Bounds{}, err
@@ -332,7 +337,7 @@ func (s stream) bounds(ctx context.Context, id string) (consumer.Bounds, error) 
 		l.ownerGets(bounds, min(reached, l.reached()))
 	}
 
-	if end, exits := s.m.runner.(*toEnd); exits {
+	if exits {
 		end.gets(id, bounds)
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -33,6 +34,9 @@ type toEnd struct {
 
 	ends       map[string]consumer.Bounds // the first that it was given, by partition
 	ignoreStop func() bool                // keeps the stop of its process from canceling the call
+
+	stopsItself  bool          // It has begun to leave, and was not canceled.
+	confirmsFrom time.Duration // when it has first asked for bounds after it has left, or 0
 }
 
 // stayingMembers returns the other live members. An operator cannot count on one that exits at the end.
@@ -50,7 +54,10 @@ func (m *member) newToEnd(handler consumer.Handler[*event]) (*toEnd, error) {
 	// The other rules have to know that the member leaves. If that canceled the call, one that gives up would have a
 	// reason, and one that hangs would return.
 	stop := func() {
-		c.ignoreStop()
+		if c.ignoreStop() {
+			c.stopsItself = true
+		}
+
 		m.process.stop()
 	}
 
@@ -119,6 +126,27 @@ func (c *toEnd) Run(process context.Context) error {
 
 	m.process.stop()
 	return nil
+}
+
+// asks records a request for bounds.
+func (c *toEnd) asks() {
+	p := c.m.process
+
+	// If etcd is unreachable, its record outlasts its leave.
+	hasLeft := c.m.leftAt >= p.stoppedAt || !p.w.reachesEtcd(p.stoppedAt)
+	if c.stopsItself && hasLeft && c.confirmsFrom == 0 {
+		c.confirmsFrom = p.w.now()
+	}
+}
+
+// timeToConfirmEnd returns for how long RunToEnd has waited for bounds after its leave, up to the documented limit.
+func (m *member) timeToConfirmEnd() time.Duration {
+	c, exits := m.runner.(*toEnd)
+	if !exits || c.confirmsFrom == 0 {
+		return 0
+	}
+
+	return min(m.process.w.now()-c.confirmsFrom, 30*time.Second)
 }
 
 // gets records the bounds that the broker returns.

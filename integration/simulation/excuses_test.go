@@ -44,6 +44,7 @@ var (
 	limitTakenBack   = limit{"taken back", "docs/exactly-once.md", "changes or takes back a `--reapply`"}
 	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
 	limitRewind      = limit{"rewind", "docs/exactly-once.md", "reapplies them before any later event"}
+	limitLastBounds  = limit{"bounds at the end", "INTERNALS.md", "for those that have passed it, for up to 30 s"}
 	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
 )
 
