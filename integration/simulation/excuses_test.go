@@ -45,6 +45,7 @@ var (
 	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
 	limitRewind      = limit{"rewind", "docs/exactly-once.md", "reapplies them before any later event"}
 	limitLastBounds  = limit{"bounds at the end", "INTERNALS.md", "for those that have passed it, for up to 30 s"}
+	limitNewList     = limit{"changed list", "docs/design.md", "in the moment before the planner has seen a change"}
 	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
 )
 

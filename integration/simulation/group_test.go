@@ -198,6 +198,10 @@ func (g *group) load(kvs []*mvccpb.KeyValue) {
 
 	g.lostFirstPlan = len(g.assigned) == 0
 
+	for _, m := range g.members {
+		m.restored = append(m.restored, g.records["control/partitions"])
+	}
+
 	for _, p := range g.partitions {
 		g.work.load(p)
 	}
