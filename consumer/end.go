@@ -71,6 +71,9 @@ const (
 // At the end, a call or a flush with later events gets Options.DrainTimeout. If it takes longer, it is canceled, and
 // the next run repeats it. One that ignores its context may still be running when RunToEnd returns.
 //
+// After it has left the group, it checks the bounds of the partitions that have passed their end. If the stream does
+// not answer, that delays its return by up to 30 s.
+//
 // Events that expire before they are read are reported as usual, and do not make it fail. Partitions that are added
 // later are not awaited. If a Loop starts after a snapshot, the checkpoint still decides, so a replay needs a reset
 // too.
