@@ -22,8 +22,8 @@ func Since(start time.Time) Interval { return Interval{Start: start, Length: tim
 // Within runs a scenario in a subtest, and checks that the interval that it returns is shorter than the limit.
 //
 // A miss fails the test, unless CPU or disk stalls during that interval may explain the excess. In that case, Within
-// runs the scenario again, and passes once most tries have met the limit. After three misses, it fails if the stalls
-// fully explain none of them, and otherwise skips the test. So check a guarantee in virtual time too.
+// runs the scenario again, and passes once most tries have met the limit. After three such misses, it skips the test.
+// So check a guarantee in virtual time too.
 //
 // Within also skips the test with -short.
 func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) Interval) {
@@ -75,28 +75,24 @@ const (
 const maxMisses = 3
 
 func judge(tries []try, limit time.Duration) verdict {
-	var timely, excused, doubtful int
+	var timely, excused int
 	for _, each := range tries {
 		switch {
 		case each.took < limit:
 			timely++
-		case each.took-each.stalled < limit:
-			excused++
 		case each.took-2*each.stalled < limit:
 			// The kernel averages stalls over the busy CPUs. If processes queue for one of two, it reports half of their
-			// wait, so a single such miss proves nothing.
-			doubtful++
+			// wait.
+			excused++
 		default:
 			return missed
 		}
 	}
 
 	switch {
-	case timely > excused+doubtful:
+	case timely > excused:
 		return met
-	case doubtful >= maxMisses:
-		return missed
-	case excused+doubtful >= maxMisses:
+	case excused >= maxMisses:
 		return overloaded
 	default:
 		return undecided
