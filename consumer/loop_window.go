@@ -17,9 +17,13 @@ import (
 // first Ack, or by a Nack with a permanent error, which rejects it. The window moves past the settled events in order,
 // but stops at a rejected one until its skip is recorded. Suppose that the handler has received six events:
 //
-//	index            0    1    2         3    4    5
-//	sequence number  10   11   12        15   16   17
-//	handler          Ack  Ack  rejected  -    Ack  -
+//	index  sequence number  handler
+//	0      10               Ack
+//	1      11               Ack
+//	2      12               rejected
+//	3      15
+//	4      16               Ack
+//	5      17
 //
 // Now from is 2, to is 6, and a checkpoint stores 11. Once 12 is skipped, from is 3, and a checkpoint stores 12. If the
 // process crashed then, 16 would be repeated with 15 and 17. If the handler acknowledges 15 instead, the window passes
