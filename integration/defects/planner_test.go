@@ -9,6 +9,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/placement"
 	return []Defect{
+		// The sleep is the inserted defect. No test waits with it.
 		{"A large batch of claims is sent 500 ms late", []build.Edit{
 			edit("balancer", "claim.go", `		won, err := e.store.Claim(`, `		if len(ids) > 128 {
 			time.Sleep(500 * time.Millisecond)

@@ -94,7 +94,7 @@ func TestRotation_ReplacesPasswordThroughSecondUser(t *testing.T) {
 		etcdctl user delete billing
 		etcdctl user add billing:first
 		etcdctl user grant-role billing billing`)
-	old := r.startMember("nobody", "--user=billing", "--password-file=old-password")
+	old := r.startMember("unregistered", "--user=billing", "--password-file=old-password")
 	r.awaitCheckpoints()
 
 	// The second user does not disturb it.
@@ -102,7 +102,7 @@ func TestRotation_ReplacesPasswordThroughSecondUser(t *testing.T) {
 	r.awaitCheckpoints()
 
 	// A rollout replaces the member.
-	member := r.startMember("nobody", "--user=billing-2", "--password-file=password")
+	member := r.startMember("unregistered", "--user=billing-2", "--password-file=password")
 	old.stop(t)
 	member.output.Await(t, "counting begins", 1, time.Minute)
 
@@ -114,7 +114,7 @@ func TestRotation_ReplacesPasswordThroughSecondUser(t *testing.T) {
 	member.stop(t)
 	require.Equal(t, 1, strings.Count(member.output.String(), "counting begins"))
 
-	out, err := r.command("nobody", r.tenure, "group", "list", "--user=billing:first").CombinedOutput()
+	out, err := r.command("unregistered", r.tenure, "group", "list", "--user=billing:first").CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "or has no such user")
 }
@@ -148,7 +148,7 @@ func startRotation(t *testing.T, heading string, blocks int) *rotation {
 	deploy, err := filepath.Abs("../../deploy")
 	require.NoError(t, err)
 	require.NoError(t, os.Symlink(deploy, filepath.Join(r.dir, "deploy")))
-	r.follow("deploy/kubernetes/certificates.sh default etcd root billing nobody | kubectl apply -f -")
+	r.follow("deploy/kubernetes/certificates.sh default etcd root billing unregistered | kubectl apply -f -")
 
 	for i := range r.etcd.processes {
 		r.etcd.start(i, r.etcd.args())
