@@ -64,7 +64,7 @@ func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrant
 	granted, err := r.leases.LeaseGrant(
 		clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
 	if err == nil {
-		r.hedging.observeGrant(time.Since(sent))
+		r.hedging.observeGrant(time.Duration(granted.GetTTL())*time.Second, time.Since(sent))
 	}
 
 	return granted, r.failure(ctx, err)

@@ -8,7 +8,8 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// A request is copied if it has taken copyFactor times as long as expected, and at least minCopyDelay.
+// A request is copied if it has taken copyFactor times as long as expected, and at least minCopyDelay and
+// TTL/hedgeDivisor.
 const (
 	minCopyDelay = 250 * time.Millisecond
 	copyFactor   = 8
@@ -20,13 +21,17 @@ type hedging struct {
 	// How long the last two reads took, or the grant before them. Both kinds wait behind the writes of all clients.
 	latest, previous atomic.Int64
 
+	// The TTL of the latest lease, or 0 before the first grant.
+	ttl atomic.Int64
+
 	// These are set while a hedged request is in flight. If the next attempt finds one set, the copies have not been
 	// answered either, and it sends none.
 	isReading, isRenewing atomic.Bool
 }
 
 // observeGrant starts over. If etcd's overload has cost the previous lease, the reads before that say nothing.
-func (h *hedging) observeGrant(took time.Duration) {
+func (h *hedging) observeGrant(ttl, took time.Duration) {
+	h.ttl.Store(int64(ttl))
 	h.latest.Store(int64(took))
 	h.previous.Store(int64(took))
 }
@@ -38,5 +43,9 @@ func (h *hedging) awaitCopies(ctx context.Context) error {
 	// A single slow read, as during an election, must not leave the next renewal without copies.
 	expected := time.Duration(min(h.latest.Load(), h.previous.Load()))
 
-	return retry.Sleep(ctx, max(minCopyDelay, copyFactor*expected))
+	// If etcd suddenly slows down, the requests of all members are later than expected, and their copies could overload
+	// it. So a request is not copied while its lease can afford to wait.
+	affordable := time.Duration(h.ttl.Load()) / hedgeDivisor
+
+	return retry.Sleep(ctx, max(minCopyDelay, affordable, copyFactor*expected))
 }

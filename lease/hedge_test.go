@@ -88,6 +88,29 @@ func TestHedge_SparesSlowCluster(t *testing.T) {
 	})
 }
 
+func TestHedge_WaitsWhileLeaseCanAffordIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var latency, reads atomic.Int64
+		term := startSimulatedTerm(t, 10*time.Second, interceptCalls(func(_ context.Context, call unaryCall) error {
+			reads.Add(1)
+			<-time.After(time.Duration(latency.Load()))
+
+			return call.send()
+		}))
+		awaitRenewal(t, term)
+
+		// etcd suddenly takes hundreds of times as long, which is still no danger to the lease.
+		latency.Store(int64(700 * time.Millisecond))
+		reads.Store(0)
+
+		awaitRenewal(t, term)
+		require.EqualValues(t, 1, reads.Load())
+
+		latency.Store(0)
+	})
+}
+
 // startSimulatedTerm starts a keeper on a simulated etcd, and returns its first term.
 func startSimulatedTerm(t *testing.T, ttl time.Duration, change func(*clientv3.Config)) *Term {
 	t.Helper()

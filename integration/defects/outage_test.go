@@ -13,6 +13,9 @@ func outages() []Defect {
 		{"Each read of a slow cluster is copied", []build.Edit{
 			edit("lease", "hedge.go", `copyFactor*expected`, `0*expected`),
 		}, Finder{"lease", "TestHedge_SparesSlowCluster"}},
+		{"A sudden slowdown makes every member send copies", []build.Edit{
+			edit("lease", "hedge.go", `minCopyDelay, affordable,`, `minCopyDelay, 0*affordable,`),
+		}, Finder{"lease", "TestHedge_WaitsWhileLeaseCanAffordIt"}},
 		{"The first member to return plans without the others", []build.Edit{
 			edit("internal/groups", "planner.go", `maxReturnWaits = 2`, `maxReturnWaits = 0`),
 		}, Finder{"integration/testkit/recovery", "TestRecovery_OutageMovesNothing"}},

@@ -38,8 +38,5 @@ func TestSteadyFleet_NeedsCPUForCheckpoints(t *testing.T) {
 
 	assert.Zero(t, countDisturbed(Case{CPUs: 0.1}))
 	assert.Equal(t, trials, countDisturbed(Case{CPUs: 0.1, Checkpoints: true}))
-	assert.Zero(t, countDisturbed(Case{CPUs: 0.25, Checkpoints: true}))
-
-	// This is the edge, so its result is only logged.
-	countDisturbed(Case{CPUs: 0.16, Checkpoints: true})
+	assert.Zero(t, countDisturbed(Case{CPUs: 0.16, Checkpoints: true}))
 }
