@@ -17,8 +17,8 @@ import (
 // later, and it has not come close to catching up in between.
 //
 // A client that checkpoints by count may have handled all the events that expire after its last checkpoint. So the
-// partition must also be known to be behind: its checkpoint has advanced in between, or it has long been stopped. See
-// decision 112.
+// partition must also be known to be behind: its checkpoint has advanced in between, it has long been stopped, or its
+// owners keep exiting. See decision 112.
 
 const (
 	// overtakenAgainAfter is the least time between the two, and for which a stop must have lasted.
@@ -26,6 +26,11 @@ const (
 
 	// expiringFor is how long a partition stays expiring without another loss. A hub may drop events only once an hour.
 	expiringFor = 2 * time.Hour
+
+	// A crash loop is crashLoopExits exits, with runs of at most crashLoopRun between them. A deploy and its rollback are
+	// too few, and hourly restarts are too rare.
+	crashLoopExits = 3
+	crashLoopRun   = 30 * time.Minute
 )
 
 // Retention is which events of a partition an event hub has.
@@ -62,6 +67,10 @@ type expiry struct {
 
 	// The first and the last query that have found it stopped, see [isStopped]. Both are zero once it runs again.
 	stoppedFrom, stoppedUntil time.Time
+
+	isUnowned bool      // at the latest query
+	unownedAt time.Time // the last query that has found it so
+	exits     int       // how often it has become unowned since its last long run
 
 	// When it was first overtaken, and its checkpoint then.
 	overtakenAt         time.Time
@@ -101,6 +110,7 @@ func (h *History) AddRetention(all map[string]Retention, now time.Time) {
 		}
 
 		e.followStop(isStopped(h.last, id), now)
+		e.countExits(h.last.Ownerships[id].OwnerID == "", now)
 		e.observe(c.Position.SequenceNumber(), retained.Dropped, now)
 	}
 }
@@ -162,14 +172,32 @@ func (e *expiry) followStop(isStopped bool, now time.Time) {
 	}
 }
 
+// countExits follows a crash loop that is too slow to be one stop, as when a pod runs out of memory after some minutes.
+func (e *expiry) countExits(isUnowned bool, now time.Time) {
+	if now.Sub(e.unownedAt) > crashLoopRun {
+		e.exits = 0
+	}
+
+	if isUnowned && !e.isUnowned {
+		e.exits++
+	}
+
+	e.isUnowned = isUnowned
+	if isUnowned {
+		e.unownedAt = now
+	}
+}
+
 func (e *expiry) observe(checkpoint, dropped int64, now time.Time) {
 	isOvertaken := dropped > max(e.checkpoint, e.dropped, e.excusedUpTo)
 	e.checkpoint = checkpoint
 	e.dropped = dropped
 
-	// A healthy client may restart, or fail once, just when its hub drops events. So a stop counts only if it lasts.
+	// A healthy client may restart, or fail once, just when its hub drops events. So a stop counts only if it lasts,
+	// or keeps recurring.
 	staysStopped := e.stoppedUntil.Sub(e.stoppedFrom) >= overtakenAgainAfter
-	isBehind := checkpoint > e.overtakenCheckpoint || staysStopped
+	keepsExiting := e.isUnowned && e.exits >= crashLoopExits
+	isBehind := checkpoint > e.overtakenCheckpoint || staysStopped || keepsExiting
 
 	switch {
 	case !isOvertaken:

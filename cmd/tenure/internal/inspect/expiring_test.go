@@ -207,3 +207,34 @@ func TestExpiring_AfterStartAtEarliestWithoutFleet(t *testing.T) {
 		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: record.BeforeFirst()}
 	}))
 }
+
+// withExits describes a client whose checkpoint stands still, and that is down in some minutes.
+func withExits(isDown func(minute int64) bool) func(*groups.Snapshot, int64) {
+	return func(s *groups.Snapshot, minute int64) {
+		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1000)}
+		if !isDown(minute) {
+			s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
+		}
+	}
+}
+
+func TestExpiring_InSlowCrashLoop(t *testing.T) {
+	t.Parallel()
+
+	// A pod runs out of memory after three minutes, and Kubernetes restarts it five minutes later.
+	backsOff := withExits(func(minute int64) bool { return minute%8 >= 3 })
+	assert.EqualValues(t, 19, firstExpiring(1, backsOff))
+	assert.EqualValues(t, 180, firstExpiring(60, backsOff))
+
+	// Another lasts for 20 minutes, and is restarted promptly.
+	assert.EqualValues(t, 59, firstExpiring(1, withExits(func(minute int64) bool { return minute%20 == 19 })))
+}
+
+func TestExpiring_NotAfterDeployAndRollback(t *testing.T) {
+	t.Parallel()
+
+	// A healthy client is down for three minutes, and again a quarter of an hour later.
+	assert.Negative(t, firstExpiring(1, withExits(func(minute int64) bool {
+		return (minute >= 100 && minute < 103) || (minute >= 115 && minute < 118)
+	})))
+}
