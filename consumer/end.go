@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -72,7 +73,8 @@ const (
 // the next run repeats it. One that ignores its context may still be running when RunToEnd returns.
 //
 // After it has left the group, it checks the bounds of the partitions that have passed their end. If the stream does
-// not answer, that delays its return by up to 30 s.
+// not answer, that delays its return by up to 30 s. With [Bounds].NeverTruncated, as for an event hub, it omits the
+// partitions that this process has read up to their checkpoints.
 //
 // Events that expire before they are read are reported as usual, and do not make it fail. Partitions that are added
 // later are not awaited. If a Loop starts after a snapshot, the checkpoint still decides, so a replay needs a reset
@@ -109,6 +111,7 @@ func (c *Consumer) RunToEnd(ctx context.Context) error {
 	end := &streamEnd{
 		source:      &c.source,
 		records:     records,
+		lastRead:    &c.lastRead,
 		log:         c.options.Logger.With(zap.Stringer("group", c.source.Group)),
 		onRemaining: c.options.Driver.OnRemaining,
 	}
@@ -168,6 +171,7 @@ func (c *Consumer) runUntil(ctx context.Context, end *streamEnd) error {
 type streamEnd struct {
 	source      *Source
 	records     *groups.Store
+	lastRead    *sync.Map // the consumer's
 	log         *zap.Logger
 	onRemaining func(partitions int, events int64) // may be nil
 

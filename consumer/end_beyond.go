@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/retry"
@@ -139,7 +140,7 @@ func (e *streamEnd) confirm(ctx context.Context) error {
 	defer cancel()
 
 	return e.checkAll(ctx, e.latest, func(ctx context.Context, p *partitionEnd) error {
-		if ctx.Err() != nil || progressOf(e.latest, p.id).SequenceNumber() <= p.bounds.Latest.SequenceNumber() {
+		if ctx.Err() != nil || e.isKnownToExist(p, progressOf(e.latest, p.id).Position) {
 			return nil //nolint:nilerr // A stop after the end is no failure.
 		}
 
@@ -153,4 +154,19 @@ func (e *streamEnd) confirm(ctx context.Context) error {
 
 		return nil
 	})
+}
+
+// isKnownToExist reports whether a checkpoint is within its partition, without a request.
+func (e *streamEnd) isKnownToExist(p *partitionEnd, at tenure.Position) bool {
+	if at.SequenceNumber() <= p.bounds.Latest.SequenceNumber() {
+		return true
+	}
+
+	// Producers keep writing, so most checkpoints pass the end. If we have read event 120 and asked anyway, a busy hub
+	// would delay each run, and a stale end of 110 would fail it.
+	found, _ := e.lastRead.Load(p.id)
+	last, hasRead := found.(tenure.Position)
+	isCovered := hasRead && last.Generation() == at.Generation() && at.SequenceNumber() <= last.SequenceNumber()
+
+	return isCovered && p.bounds.NeverTruncated
 }

@@ -115,6 +115,29 @@ func TestRunToEnd_ToleratesStaleEndOfHub(t *testing.T) {
 			}
 		}}
 
+		// One of two processes reads nothing, so it has only the bounds to check the other's checkpoint with.
+		a := w.runToEnd(stale, w.each(nil))
+		b := w.runToEnd(stale, w.each(nil))
+		require.NoError(t, <-a)
+		require.NoError(t, <-b)
+	})
+}
+
+func TestRunToEnd_NeedsNoBoundsForEventsThatItHasRead(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s, _ := steady(100 * time.Millisecond)
+		pass(20 * time.Second)
+
+		// The hub keeps reporting the same end, although it delivers later events.
+		stale := stating{s, func(source *consumer.Source) {
+			source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
+				last := tenure.At(100)
+				return consumer.Bounds{Generation: "g", NeverTruncated: true, Earliest: tenure.Earliest(), Latest: last}, nil
+			}
+		}}
+
+		// The run has read those, so its checkpoint needs no reset.
 		require.NoError(t, <-w.runToEnd(stale, w.each(nil)))
+		require.Greater(t, w.checkpoint().SequenceNumber, int64(100))
 	})
 }

@@ -222,6 +222,7 @@ func (f *filler[T]) receive(events []Event[T]) {
 
 	d.buffer.lastTime = events[len(events)-1].Time
 	d.buffer.lastReadAt = now
+	d.consumer.lastRead.Store(f.partition.ID, d.buffer.lastEvent)
 
 	// An estimate that is too low overfills the buffer. So it rises immediately, and decays slowly.
 	average := totalSize / int64(len(events))
