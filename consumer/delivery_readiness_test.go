@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/consumertest"
 )
 
 func (w *world) awaitReady(p *process) time.Duration {
@@ -218,5 +220,28 @@ func TestReady_OutlastsOutage(t *testing.T) {
 		pass(10 * time.Minute)
 		require.NoError(t, p.Ready())
 		require.NoError(t, p.Alive(w.ctx))
+	})
+}
+
+func TestReady_IfBoundsQueueForQuota(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The client sends one query a second. If all 40 quiet partitions queue for that, some time out.
+		quota := semaphore.NewWeighted(1)
+		quiet := stating{consumertest.NewStream[int64](group, 40), func(source *consumer.Source) {
+			source.Bounds = func(ctx context.Context, _ string) (consumer.Bounds, error) {
+				if err := quota.Acquire(ctx, 1); err != nil {
+					return consumer.Bounds{}, err
+				}
+
+				time.AfterFunc(time.Second, func() { quota.Release(1) })
+				return consumer.Bounds{Earliest: tenure.Earliest(), Latest: tenure.Earliest()}, nil
+			}
+			source.Lag = func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
+		}}
+
+		// Those that have had their turn leave room for the others.
+		p := w.start(quiet, w.each(nil), options{})
+		pass(4 * time.Minute)
+		require.NoError(t, p.Ready())
 	})
 }

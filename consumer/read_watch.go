@@ -171,12 +171,14 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 	var previous, behind *streamCall
 	var behindSince time.Time
 	var requested time.Duration // by the last error
+	var took time.Duration      // by the last check that has succeeded
 
 	for {
-		// Until the member is ready, the bounds may be its only proof that the partition is idle.
+		// Until the member is ready, the bounds may be its only proof that the partition is idle. But if a thousand
+		// partitions queue for a quota, and each rejoined the queue after 5 s, some would always time out and lack it.
 		interval := boundsInterval
 		if !f.delivery.run.HasBeenReady() {
-			interval = settleTime
+			interval = min(settleTime+took, boundsInterval)
 		}
 
 		if err := retry.Sleep(ctx, requested+interval); err != nil {
@@ -200,10 +202,14 @@ func (f *filler[T]) watchBounds(ctx context.Context) error {
 
 		var bounds Bounds
 		var after tenure.Position
+		asked := time.Now()
 		err := protect(func() (err error) {
 			bounds, after, err = f.checkBounds(ctx)
 			return err
 		})
+		if err == nil {
+			took = time.Since(asked)
+		}
 
 		_, requested = retry.ClassOf(err)
 
