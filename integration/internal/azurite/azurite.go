@@ -66,7 +66,7 @@ func Start(tb testing.TB) *Server {
 		match := listening.FindSubmatch(printed)
 		require.NotNil(c, match, "Azurite does not listen: %s", printed)
 		s.address = string(match[1])
-	}, time.Minute, 50*time.Millisecond)
+	}, 5*time.Minute, 50*time.Millisecond) // On a busy machine, its start has taken over a minute.
 
 	return s
 }
