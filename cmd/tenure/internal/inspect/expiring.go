@@ -27,9 +27,9 @@ const (
 	// expiringFor is how long a partition stays expiring without another loss. A hub may drop events only once an hour.
 	expiringFor = 2 * time.Hour
 
-	// A crash loop is crashLoopExits exits, with runs of at most crashLoopRun between them. A deploy and its rollback are
-	// too few, and hourly restarts are too rare.
-	crashLoopExits = 3
+	// A slow crash loop counts after crashLoopAfter, if no run has lasted longer than crashLoopRun. A deploy and its
+	// rollback are over by then, and hourly restarts are too rare.
+	crashLoopAfter = time.Hour
 	crashLoopRun   = 30 * time.Minute
 )
 
@@ -68,9 +68,8 @@ type expiry struct {
 	// The first and the last query that have found it stopped, see [isStopped]. Both are zero once it runs again.
 	stoppedFrom, stoppedUntil time.Time
 
-	isUnowned bool      // at the latest query
-	unownedAt time.Time // the last query that has found it so
-	exits     int       // how often it has become unowned since its last long run
+	// The first and the last query that have found no owner. Both are zero after a long run.
+	unownedFrom, unownedUntil time.Time
 
 	// When it was first overtaken, and its checkpoint then.
 	overtakenAt         time.Time
@@ -110,7 +109,7 @@ func (h *History) AddRetention(all map[string]Retention, now time.Time) {
 		}
 
 		e.followStop(isStopped(h.last, id), now)
-		e.countExits(h.last.Ownerships[id].OwnerID == "", now)
+		e.followExits(h.last.Ownerships[id].OwnerID == "", now)
 		e.observe(c.Position.SequenceNumber(), retained.Dropped, now)
 	}
 }
@@ -172,19 +171,16 @@ func (e *expiry) followStop(isStopped bool, now time.Time) {
 	}
 }
 
-// countExits follows a crash loop that is too slow to be one stop, as when a pod runs out of memory after some minutes.
-func (e *expiry) countExits(isUnowned bool, now time.Time) {
-	if now.Sub(e.unownedAt) > crashLoopRun {
-		e.exits = 0
+// followExits follows a crash loop that is too slow to be one stop, as when a pod runs out of memory after minutes.
+func (e *expiry) followExits(isUnowned bool, now time.Time) {
+	if now.Sub(e.unownedUntil) > crashLoopRun {
+		e.unownedFrom = time.Time{}
+		e.unownedUntil = time.Time{}
 	}
 
-	if isUnowned && !e.isUnowned {
-		e.exits++
-	}
-
-	e.isUnowned = isUnowned
 	if isUnowned {
-		e.unownedAt = now
+		e.unownedFrom = cmp.Or(e.unownedFrom, now)
+		e.unownedUntil = now
 	}
 }
 
@@ -196,7 +192,7 @@ func (e *expiry) observe(checkpoint, dropped int64, now time.Time) {
 	// A healthy client may restart, or fail once, just when its hub drops events. So a stop counts only if it lasts,
 	// or keeps recurring.
 	staysStopped := e.stoppedUntil.Sub(e.stoppedFrom) >= overtakenAgainAfter
-	keepsExiting := e.isUnowned && e.exits >= crashLoopExits
+	keepsExiting := e.unownedUntil.Sub(e.unownedFrom) >= crashLoopAfter
 	isBehind := checkpoint > e.overtakenCheckpoint || staysStopped || keepsExiting
 
 	switch {

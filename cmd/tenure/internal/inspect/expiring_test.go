@@ -223,11 +223,13 @@ func TestExpiring_InSlowCrashLoop(t *testing.T) {
 
 	// A pod runs out of memory after three minutes, and Kubernetes restarts it five minutes later.
 	backsOff := withExits(func(minute int64) bool { return minute%8 >= 3 })
-	assert.EqualValues(t, 19, firstExpiring(1, backsOff))
-	assert.EqualValues(t, 180, firstExpiring(60, backsOff))
+	assert.EqualValues(t, 63, firstExpiring(1, backsOff))
+	assert.EqualValues(t, 120, firstExpiring(60, backsOff))
 
-	// Another lasts for 20 minutes, and is restarted promptly.
-	assert.EqualValues(t, 59, firstExpiring(1, withExits(func(minute int64) bool { return minute%20 == 19 })))
+	// Another lasts for 20 minutes, and is restarted promptly. It is running whenever an hourly deletion happens.
+	restarts := withExits(func(minute int64) bool { return minute%20 == 19 })
+	assert.EqualValues(t, 79, firstExpiring(1, restarts))
+	assert.EqualValues(t, 120, firstExpiring(60, restarts))
 }
 
 func TestExpiring_NotAfterDeployAndRollback(t *testing.T) {
@@ -236,5 +238,10 @@ func TestExpiring_NotAfterDeployAndRollback(t *testing.T) {
 	// A healthy client is down for three minutes, and again a quarter of an hour later.
 	assert.Negative(t, firstExpiring(1, withExits(func(minute int64) bool {
 		return (minute >= 100 && minute < 103) || (minute >= 115 && minute < 118)
+	})))
+
+	// Another is deployed three times within an hour.
+	assert.Negative(t, firstExpiring(1, withExits(func(minute int64) bool {
+		return minute == 100 || minute == 125 || minute == 150
 	})))
 }
