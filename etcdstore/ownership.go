@@ -128,7 +128,8 @@ func (c *Claim) Context() context.Context { return c.ctx }
 // was already lost is not an error.
 //
 // If ctx has already expired, or is canceled before or during the call, Release still tries for up to 2 s, so it is
-// safe to pass [Claim.Context], which Release itself cancels.
+// safe to pass [Claim.Context], which Release itself cancels. A deadline in the future is never extended, so a short
+// one can lose the last checkpoint.
 func (c *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
 	if !last.IsZero() {
 		return c.ReleaseWithCheckpoint(ctx, tenure.Checkpoint{Position: last}, ops...)
