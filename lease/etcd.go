@@ -21,13 +21,17 @@ type etcd interface {
 
 	// keepAlive sends one renewal and waits for the response. A TTL of zero or less means that the lease does not exist.
 	// If viaProxy is true, the response may come from a proxy and refer to an earlier renewal.
-	keepAlive(ctx context.Context, id clientv3.LeaseID) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error)
+	//
+	// A late request is copied, but not before slack has passed.
+	keepAlive(
+		ctx context.Context, id clientv3.LeaseID, slack time.Duration,
+	) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error)
 
 	// timeToLive returns the lease's remaining TTL. A negative TTL means that the lease does not exist.
 	timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error)
 
-	// read performs linearizable reads at one revision.
-	read(ctx context.Context, reads []clientv3.Op) (*clientv3.TxnResponse, error)
+	// read performs linearizable reads at one revision. slack is as for keepAlive.
+	read(ctx context.Context, reads []clientv3.Op, slack time.Duration) (*clientv3.TxnResponse, error)
 
 	revoke(ctx context.Context, id clientv3.LeaseID) error
 
@@ -64,14 +68,14 @@ func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrant
 	granted, err := r.leases.LeaseGrant(
 		clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
 	if err == nil {
-		r.hedging.observeGrant(time.Duration(granted.GetTTL())*time.Second, time.Since(sent))
+		r.hedging.observeGrant(time.Since(sent))
 	}
 
 	return granted, r.failure(ctx, err)
 }
 
 // read uses the client's KV, which may add a prefix to each key. The user may not have access to any other key.
-func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.TxnResponse, error) {
+func (r *requests) read(ctx context.Context, reads []clientv3.Op, slack time.Duration) (*clientv3.TxnResponse, error) {
 	send := func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
 	}
@@ -83,7 +87,8 @@ func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.Txn
 
 	defer r.hedging.isReading.Store(false)
 
-	response, took, err := etcdrpc.Hedge(ctx, r.hedging.awaitCopies, send)
+	awaitCopies := func(ctx context.Context) error { return r.hedging.awaitCopies(ctx, slack) }
+	response, took, err := etcdrpc.Hedge(ctx, awaitCopies, send)
 	if err == nil {
 		r.hedging.observeRead(took)
 	}

@@ -285,7 +285,9 @@ func (f *fakeEtcd) grant(ctx context.Context, _ time.Duration) (*pb.LeaseGrantRe
 
 func (*fakeEtcd) shortestTTL(context.Context) (time.Duration, error) { return 2 * time.Second, nil }
 
-func (f *fakeEtcd) keepAlive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, bool, error) {
+func (f *fakeEtcd) keepAlive(
+	ctx context.Context, id clientv3.LeaseID, _ time.Duration,
+) (*pb.LeaseKeepAliveResponse, bool, error) {
 	f.update(func() {
 		f.inFlight++
 		f.maxInFlight = max(f.maxInFlight, f.inFlight)
@@ -335,7 +337,7 @@ func (f *fakeEtcd) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.Lea
 	return response, err
 }
 
-func (f *fakeEtcd) read(ctx context.Context, reads []clientv3.Op) (*clientv3.TxnResponse, error) {
+func (f *fakeEtcd) read(ctx context.Context, reads []clientv3.Op, _ time.Duration) (*clientv3.TxnResponse, error) {
 	header, err := f.roundTrip(ctx, readRequest, func() error {
 		for _, read := range reads {
 			f.keyReads[string(read.KeyBytes())]++

@@ -8,8 +8,7 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// A request is copied if it has taken copyFactor times as long as expected, and at least minCopyDelay and
-// TTL/hedgeDivisor.
+// A request is copied if it has taken copyFactor times as long as expected, and at least minCopyDelay.
 const (
 	minCopyDelay = 250 * time.Millisecond
 	copyFactor   = 8
@@ -21,17 +20,13 @@ type hedging struct {
 	// How long the last two reads took, or the grant before them. Both kinds wait behind the writes of all clients.
 	latest, previous atomic.Int64
 
-	// The TTL of the latest lease, or 0 before the first grant.
-	ttl atomic.Int64
-
 	// These are set while a hedged request is in flight. If the next attempt finds one set, the copies have not been
 	// answered either, and it sends none.
 	isReading, isRenewing atomic.Bool
 }
 
 // observeGrant starts over. If etcd's overload has cost the previous lease, the reads before that say nothing.
-func (h *hedging) observeGrant(ttl, took time.Duration) {
-	h.ttl.Store(int64(ttl))
+func (h *hedging) observeGrant(took time.Duration) {
 	h.latest.Store(int64(took))
 	h.previous.Store(int64(took))
 }
@@ -39,13 +34,20 @@ func (h *hedging) observeGrant(ttl, took time.Duration) {
 func (h *hedging) observeRead(took time.Duration) { h.previous.Store(h.latest.Swap(int64(took))) }
 
 // awaitCopies waits until a request that has just been sent should be copied, or ctx is canceled.
-func (h *hedging) awaitCopies(ctx context.Context) error {
+func (h *hedging) awaitCopies(ctx context.Context, slack time.Duration) error {
 	// A single slow read, as during an election, must not leave the next renewal without copies.
 	expected := time.Duration(min(h.latest.Load(), h.previous.Load()))
 
-	// If etcd suddenly slows down, the requests of all members are later than expected, and their copies could overload
-	// it. So a request is not copied while its lease can afford to wait.
-	affordable := time.Duration(h.ttl.Load()) / hedgeDivisor
+	return retry.Sleep(ctx, max(minCopyDelay, slack, copyFactor*expected))
+}
 
-	return retry.Sleep(ctx, max(minCopyDelay, affordable, copyFactor*expected))
+// slack returns how long the term can afford to wait for a request without copying it.
+func (t *Term) slack() time.Duration {
+	// If the leader hangs, the election uses up much of the trust, and each request after it may still go to that node.
+	if t.Remaining() < t.ttl/renewDivisor {
+		return 0
+	}
+
+	// If etcd suddenly slows down, the requests of all members are later than expected. Early copies would overload it.
+	return t.ttl / hedgeDivisor
 }

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -57,7 +58,7 @@ func TestHedge_SparesSlowCluster(t *testing.T) {
 			var reading errgroup.Group
 			for range attempts {
 				reading.Go(func() error {
-					_, err := etcd.read(t.Context(), []clientv3.Op{clientv3.OpGet(testKey)})
+					_, err := etcd.read(t.Context(), []clientv3.Op{clientv3.OpGet(testKey)}, 0)
 					return err
 				})
 			}
@@ -108,6 +109,37 @@ func TestHedge_WaitsWhileLeaseCanAffordIt(t *testing.T) {
 		require.EqualValues(t, 1, reads.Load())
 
 		latency.Store(0)
+	})
+}
+
+func TestHedge_HurriesWhenLittleTrustIsLeft(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var isElecting atomic.Bool
+		client := &unluckyClient{nodes: 3}
+		term := startSimulatedTerm(t, 10*time.Second, func(config *clientv3.Config) {
+			interceptCalls(func(_ context.Context, call unaryCall) error {
+				if isElecting.Load() {
+					return errors.New("no leader")
+				}
+
+				return call.send()
+			})(config)
+			client.intercept(config)
+		})
+		awaitRenewal(t, term)
+
+		// An election uses up most of the trust.
+		isElecting.Store(true)
+		<-time.After(term.Remaining() - 1600*time.Millisecond)
+
+		// The old leader still hangs. The keepalive and the read cannot each wait for a twelfth of the TTL.
+		client.hung.Store(1)
+		defer client.hung.Store(0)
+		isElecting.Store(false)
+
+		<-time.After(time.Minute)
+		require.NoError(t, term.Err())
 	})
 }
 

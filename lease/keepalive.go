@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -16,16 +17,16 @@ import (
 // keepAlive implements etcd. Unless the client has a password, it uses the keepalive streams that all keepers of the
 // client share.
 func (r *requests) keepAlive(
-	ctx context.Context, id clientv3.LeaseID,
+	ctx context.Context, id clientv3.LeaseID, slack time.Duration,
 ) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
 	switch {
 	case r.shared.viaProxy.Load():
 		// A gRPC proxy responds on its own schedule, so a late response is no sign of a hung node.
 		response, err = r.keepAliveOnStream(ctx, id)
 	case r.hasPassword:
-		response, err = r.keepAliveWithoutStream(ctx, id)
+		response, err = r.keepAliveWithoutStream(ctx, id, slack)
 	default:
-		response, err = r.keepAliveOnAnyStream(ctx, id)
+		response, err = r.keepAliveOnAnyStream(ctx, id, slack)
 	}
 
 	// A new keepalive stream may have revealed a proxy.
@@ -33,7 +34,9 @@ func (r *requests) keepAlive(
 }
 
 // keepAliveOnAnyStream sends a renewal on a keepalive stream, and on new ones too if the response is late.
-func (r *requests) keepAliveOnAnyStream(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+func (r *requests) keepAliveOnAnyStream(
+	ctx context.Context, id clientv3.LeaseID, slack time.Duration,
+) (*pb.LeaseKeepAliveResponse, error) {
 	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) { return r.keepAliveOnStream(ctx, id) }
 
 	if r.hedging.isRenewing.Swap(true) {
@@ -43,7 +46,7 @@ func (r *requests) keepAliveOnAnyStream(ctx context.Context, id clientv3.LeaseID
 	defer r.hedging.isRenewing.Store(false)
 
 	awaitCopies := func(ctx context.Context) error {
-		if err := r.hedging.awaitCopies(ctx); err != nil {
+		if err := r.hedging.awaitCopies(ctx, slack); err != nil {
 			return err
 		}
 
@@ -153,7 +156,7 @@ func (r *requests) send(
 // etcd, that looks like a keepalive stream that the client closes after one message. etcd's gRPC proxy closes it
 // without a response.
 func (r *requests) keepAliveWithoutStream(
-	ctx context.Context, id clientv3.LeaseID,
+	ctx context.Context, id clientv3.LeaseID, slack time.Duration,
 ) (*pb.LeaseKeepAliveResponse, error) {
 	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 		response := &pb.LeaseKeepAliveResponse{}
@@ -163,7 +166,8 @@ func (r *requests) keepAliveWithoutStream(
 	}
 
 	// These renewals do not stay on a node that has responded, as those on a keepalive stream do. So each is hedged.
-	response, _, err := etcdrpc.Hedge(ctx, r.hedging.awaitCopies, send)
+	awaitCopies := func(ctx context.Context) error { return r.hedging.awaitCopies(ctx, slack) }
+	response, _, err := etcdrpc.Hedge(ctx, awaitCopies, send)
 	if err != nil {
 		return nil, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
 	}

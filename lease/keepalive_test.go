@@ -31,7 +31,7 @@ func TestRenewal_SharesStream(t *testing.T) {
 
 	const renewals = 5
 	for range renewals {
-		response, viaProxy, err := etcd.keepAlive(t.Context(), clientv3.LeaseID(granted.GetID()))
+		response, viaProxy, err := etcd.keepAlive(t.Context(), clientv3.LeaseID(granted.GetID()), 0)
 		require.NoError(t, err)
 		require.Equal(t, granted.GetTTL(), response.GetTTL())
 		require.False(t, viaProxy)
@@ -49,7 +49,7 @@ func TestRenewal_SucceedsOnBusyEtcd(t *testing.T) {
 	etcd := &requests{shared: &shared{}, leases: &busyEtcd{}}
 	defer etcd.shared.closeIdle()
 
-	response, viaProxy, err := etcd.keepAlive(t.Context(), 7)
+	response, viaProxy, err := etcd.keepAlive(t.Context(), 7, 0)
 	require.NoError(t, err)
 	require.EqualValues(t, 10, response.GetTTL())
 	require.False(t, viaProxy)
@@ -109,7 +109,7 @@ func TestStreams_DoNotDelayEtcdRestart(t *testing.T) {
 	require.NoError(t, err)
 
 	id := clientv3.LeaseID(granted.GetID())
-	_, _, err = etcd.keepAlive(testContext(t), id)
+	_, _, err = etcd.keepAlive(testContext(t), id, 0)
 	require.NoError(t, err)
 
 	watch := client.Watch(t.Context(), testKey, clientv3.WithRev(1))
@@ -125,7 +125,7 @@ func TestStreams_DoNotDelayEtcdRestart(t *testing.T) {
 	cluster.Node(0).Restart()
 	requireWatchSeesPut(t, client, watch, "after")
 
-	_, _, err = etcd.keepAlive(testContext(t), id)
+	_, _, err = etcd.keepAlive(testContext(t), id, 0)
 	require.NoError(t, err)
 }
 

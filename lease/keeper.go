@@ -55,7 +55,7 @@ import (
 //
 // Not guaranteed:
 //
-//   - That etcd keeps a lease it has renewed. A leader that was paused for longer than the TTL may revoke such a lease
+//   - That etcd keeps a lease it has renewed. A leader that was paused for over half the TTL may revoke such a lease
 //     when it resumes (docs/testing.md in the repository). The next renewal ends the term. Watch the keys that matter.
 //   - That your code stops before the lease expires. A process can be paused for any duration between checking Err and
 //     acting on it. Protect writes that must not happen after ownership is lost with a fence: a comparison in the same
@@ -148,7 +148,7 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 // checkReadable returns an error if the client's user may not read the key that confirms renewals.
 func (k *Keeper) checkReadable(ctx context.Context) error {
 	err := persist(ctx, retry.NewBackoff(grantMinBackoff, grantMaxBackoff), func(ctx context.Context) error {
-		_, err := k.etcd.read(ctx, []clientv3.Op{clientv3.OpGet(k.readKey)})
+		_, err := k.etcd.read(ctx, []clientv3.Op{clientv3.OpGet(k.readKey)}, 0)
 		return err
 	}, retriableAtStart)
 
@@ -277,7 +277,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 // Close again retries, and does nothing if the keeper is already closed.
 //
 // If ctx has already expired, or is canceled before or during the call, Close still tries for up to 2 s, so "defer
-// keeper.Close(ctx)" deletes the keys even after a signal.
+// keeper.Close(ctx)" deletes the keys even after a signal. A deadline in the future is never extended.
 func (k *Keeper) Close(ctx context.Context) error {
 	// If etcd does not respond for a TTL, the lease expires, so there is no point in trying for longer.
 	ctx, cancel := context.WithTimeout(ctx, k.ttl)

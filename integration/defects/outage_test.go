@@ -14,8 +14,11 @@ func outages() []Defect {
 			edit("lease", "hedge.go", `copyFactor*expected`, `0*expected`),
 		}, Finder{"lease", "TestHedge_SparesSlowCluster"}},
 		{"A sudden slowdown makes every member send copies", []build.Edit{
-			edit("lease", "hedge.go", `minCopyDelay, affordable,`, `minCopyDelay, 0*affordable,`),
+			edit("lease", "hedge.go", `minCopyDelay, slack,`, `minCopyDelay, 0*slack,`),
 		}, Finder{"lease", "TestHedge_WaitsWhileLeaseCanAffordIt"}},
+		{"Copies wait although trust is running out", []build.Edit{
+			edit("lease", "hedge.go", `t.Remaining() < t.ttl/renewDivisor`, `false`),
+		}, Finder{"lease", "TestHedge_HurriesWhenLittleTrustIsLeft"}},
 		{"The first member to return plans without the others", []build.Edit{
 			edit("internal/groups", "planner.go", `maxReturnWaits = 2`, `maxReturnWaits = 0`),
 		}, Finder{"integration/testkit/recovery", "TestRecovery_OutageMovesNothing"}},
