@@ -355,7 +355,7 @@ func (m *member) returned(err error) {
 
 	w.tracef("%v leaves %s: %v", m, m.group.id.Stream, err)
 	w.fleetChanged()
-	m.leftAt = w.now()
+	m.leftAt = w.now() - m.timeToConfirmEnd()
 	m.shutdownsAreTimely()
 
 	if !m.group.work.isResult(m, err) {

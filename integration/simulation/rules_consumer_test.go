@@ -33,7 +33,7 @@ func (c *eventCall) checkEvents(all, fresh []delivered) {
 			c.crashesRepeatLittle(e)
 			c.keysStayInOrder(e)
 			c.delaysAreKept(e)
-			c.attemptsAreLimited(e)
+			c.checkAttempts(e)
 			c.attemptsAreNumbered(one)
 		}
 	}
@@ -213,15 +213,21 @@ func (e *event) skipsHappenOnce(by *member) {
 	by.expectf(isFirst || (e.settled.by != nil && e.log.p.mayForget(e.settled, 0)), "it skips %v again", e)
 }
 
-// An event gets no more than SkipAfter attempts in the whole group, and no call of a run after a permanent error.
-func (c *eventCall) attemptsAreLimited(e *event) {
+// checkAttempts applies attemptsAreLimited if an event has no attempt left.
+func (c *eventCall) checkAttempts(e *event) {
 	e.attempts = slices.DeleteFunc(e.attempts, c.p.mayForgetMark)
 
 	in, last := c.by.program, c.run.failing[e]
 	isRejected := last != nil && last.isAlone() && last.fault.is(failPermanent)
 	if isRejected || (in.SkipAfter > 0 && len(e.attempts) >= in.SkipAfter) {
-		c.expectf(c.world().excuses(limitSkips, e.log.mostSkips >= in.maxSkips()), "it has %v again", e)
+		// The owner may have stored its last permitted skip, which the model's watch has yet to deliver.
+		c.world().after(10*time.Millisecond, func() { c.attemptsAreLimited(e) })
 	}
+}
+
+// An event gets no more than SkipAfter attempts in the whole group, and no call of a run after a permanent error.
+func (c *eventCall) attemptsAreLimited(e *event) {
+	c.expectf(c.world().excuses(limitSkips, e.log.mostSkips >= c.by.program.maxSkips()), "it has %v again", e)
 }
 
 // Event.Attempt follows the failures that must count, and omits transient ones. After the first, an event is alone.
