@@ -13,8 +13,11 @@ import (
 func TestPartitionRelease_ForceMovesStuckPartition(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
-	f.run("--owner-id", "a", "--drain-timeout", "10m", "--", "sh", "-c",
-		strings.Replace(beater, "trap 'draining=yes' TERM", "trap '' TERM", 1))
+
+	// The worker hangs when it is told to drain. --force does not wait for its owner, so one that kept working could
+	// outlast the start of its successor.
+	a := f.run("--owner-id", "a", "--drain-timeout", "10m", "--", "sh", "-c",
+		strings.Replace(beater, "draining=yes", "echo the drain hangs >&2; sleep 600", 1))
 	f.awaitBeats(nil)
 	r := f.operate("partition release orders/billing 0")
 	r.require(t, exitFailure, "there is no other member", "\n    tenure partition release local/orders/billing 0 --force")
@@ -25,9 +28,13 @@ func TestPartitionRelease_ForceMovesStuckPartition(t *testing.T) {
 	r = f.operate("member drain orders/billing a --timeout 1s")
 	r.require(t, exitFailure, "after 1s, the command is still draining: 0",
 		"\n    tenure partition release local/orders/billing 0 --force")
+	a.logged("the drain hangs", 1)
+
 	r = f.operate("partition release orders/billing 0 --force")
 	r.require(t, exitOK)
 	require.Contains(t, r.stdout, "partition 0: a -> b\n")
+	a.logged("worker stopped", 1)
+
 	r = f.operate("partition release orders/billing 0 --force") // a is drained and excluded
 	r.require(t, exitOK)
 	require.Contains(t, r.stdout, "partition 0: b owns it again\n")
