@@ -174,10 +174,13 @@ func (w *world) reset(s step) {
 	case p.log != nil:
 		p.log.resetByHand(s)
 	case p.part != nil && !p.group.spec.Program.hasLedger():
-		p.part.retriedAt = w.now()
+		// The command may wait for etcd, and takes effect at any time until it returns.
+		p.part.retriedAt = never
 		if _, ok := p.resetTo(tenure.Earliest(), false); ok {
 			p.part.startOver()
 		}
+
+		p.part.retriedAt = w.now()
 	}
 }
 
