@@ -414,11 +414,20 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 	case s.m.program.Latest:
 		// The consumer learns of this choice only from the first event. But what an earlier reader has got is lost now.
 		r.after = l.next - 1
-		if l.start.by != nil && slices.ContainsFunc(l.events, (*event).isOwed) {
-			l.startAfter(s.m, r.token, r.after)
+		startAgain := func() {
+			if !r.hasRead && l.start.by != nil && slices.ContainsFunc(l.events, (*event).isOwed) {
+				l.startAfter(s.m, r.token, r.after)
 
-			// If this reader fails before its first event, the next one chooses again.
-			l.awaitsStart = r.token == l.p.token
+				// If this reader fails before its first event, the next one chooses again.
+				l.awaitsStart = r.token == l.p.token
+			}
+		}
+
+		if r.token > l.p.token {
+			// The model's watch has yet to deliver the claim.
+			l.world().after(10*time.Millisecond, startAgain)
+		} else {
+			startAgain()
 		}
 	}
 
