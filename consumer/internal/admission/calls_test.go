@@ -23,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // These tests run in real time and share the gate of the process, so none of them is parallel.
@@ -194,6 +195,7 @@ func compute() {
 type load struct {
 	partitions int
 	calls      int // after these, calls return immediately
+	cost       int // how often each call computes
 
 	mu                 sync.Mutex
 	seen               map[string]bool
@@ -218,7 +220,9 @@ func (l *load) work(partition string) {
 	l.peak = max(l.peak, l.running)
 	l.mu.Unlock()
 
-	compute()
+	for range l.cost {
+		compute()
+	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -227,10 +231,10 @@ func (l *load) work(partition string) {
 }
 
 // runBusy makes a number of calls on one CPU, and checks that the process keeps its partitions.
-func runBusy(t *testing.T, k kind, partitions, calls int) {
+func runBusy(t *testing.T, k kind, l *load) {
 	t.Helper()
-	l := &load{partitions: partitions, calls: calls, seen: make(map[string]bool)}
-	p := newProgram(t, partitions, l.work)
+	l.seen = make(map[string]bool)
+	p := newProgram(t, l.partitions, l.work)
 
 	// The race detector slows the renewals down.
 	if testkit.UnderRace {
@@ -254,17 +258,37 @@ func runBusy(t *testing.T, k kind, partitions, calls int) {
 	stop()
 
 	assert.Zero(t, lost.Load(), "partitions lost")
-	assert.Less(t, l.peak, partitions/2, "calls in progress")
+	assert.Less(t, l.peak, l.partitions/2, "calls in progress")
 
 	_, admitted := admission.Counts()
 	assert.Zero(t, admitted, "turns that have not ended")
 }
 
-func TestAdmission_BusyConsumerKeepsItsPartitions(t *testing.T) { runBusy(t, each, 300, 500) }
+func TestAdmission_BusyConsumerKeepsItsPartitions(t *testing.T) {
+	runBusy(t, each, &load{partitions: 300, calls: 500, cost: 1})
+}
+
+func TestAdmission_CheapGoroutinesAreNoOtherWork(t *testing.T) {
+	// It needs a CPU to itself. On a busy machine, its calls last for so long that they look blocked (decision 84).
+	testkit.SkipUnlessSoak(t)
+
+	// The program also has a thousand connections, which wake up twice a second and need almost no CPU time.
+	var connections sync.WaitGroup
+	t.Cleanup(connections.Wait)
+	for range 1000 {
+		connections.Go(func() {
+			for t.Context().Err() == nil {
+				<-time.After(retry.Jitter(time.Second))
+			}
+		})
+	}
+
+	runBusy(t, each, &load{partitions: 100, calls: 40, cost: 10})
+}
 
 func TestAdmission_LimitsOtherKindsOfCalls(t *testing.T) {
 	for name, k := range map[string]kind{"fetch": fetch, "verify": verify, "steps": steps} {
-		t.Run(name, func(t *testing.T) { runBusy(t, k, 120, 60) })
+		t.Run(name, func(t *testing.T) { runBusy(t, k, &load{partitions: 120, calls: 60, cost: 1}) })
 	}
 }
 

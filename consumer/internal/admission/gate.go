@@ -23,8 +23,10 @@ const (
 	guessTolerance = 400 * time.Millisecond
 	maxTolerance   = time.Second
 
-	// quickRound is half of the scheduler's time slice. If the probe waits for less, no busy goroutine was ahead of it.
-	quickRound = 5 * time.Millisecond
+	// timeSlice is how long the scheduler lets a busy goroutine run. If the probe waits for less than quickRound, no
+	// such goroutine was ahead of it.
+	timeSlice  = 10 * time.Millisecond
+	quickRound = timeSlice / 2
 
 	// reopenAfter is for how long the delay must be tolerable before the gate opens, although the line is not empty.
 	reopenAfter = 2 * time.Second
@@ -170,6 +172,7 @@ type round struct {
 type history struct {
 	congestedAt time.Time       // when the delay last exceeded the tolerance
 	admittedAt  time.Time       // when a goroutine was last admitted
+	wasStuck    bool            // that admission came after maxPause, and not because a CPU was free
 	otherDelays []time.Duration // of the latest consecutive rounds in which other work filled the run queue
 }
 
@@ -188,7 +191,7 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 
 	// If most of the run queue cannot be calls, holding them back does not shorten it. It would only starve handlers
 	// that wait for I/O, so the gate tolerates this delay.
-	if !isQuick && r.queue > maxFanOut*g.admitted {
+	if !isQuick && g.isOtherWork(h, r) {
 		h.otherDelays = append(h.otherDelays, r.delay)
 	} else {
 		h.otherDelays = nil
@@ -221,9 +224,24 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 	if isQuick || isStuck {
 		g.admitFromLine(max(1, shortQueue()-r.queue))
 		h.admittedAt = r.ended
+		h.wasStuck = !isQuick
 	}
 
 	return false
+}
+
+// isOtherWork reports whether the calls in progress are too few to explain a round. The caller holds g.mu.
+func (g *gate) isOtherWork(h *history, r round) bool {
+	ofCalls := maxFanOut * g.admitted
+	if r.queue <= ofCalls {
+		return false
+	}
+
+	// Cheap goroutines, such as those that timers wake, pile up behind calls that compute. If we blamed them, a higher
+	// tolerance would admit more calls, and more would pile up. So the delay must be too long for the calls as well,
+	// unless those have not returned for so long that they are probably blocked.
+	delayOfCalls := time.Duration(ofCalls) * timeSlice / time.Duration(runtime.GOMAXPROCS(0))
+	return r.delay > delayOfCalls || h.wasStuck
 }
 
 // admitFromLine admits up to n goroutines, in the order of their arrival. The caller holds g.mu.

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"context"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -113,6 +114,21 @@ func TestServe_AllowsForGoroutinesOfCalls(t *testing.T) {
 	require.False(t, g.rounds(10, 300*time.Millisecond, 40))
 }
 
+func TestServe_IgnoresCheapGoroutinesBehindCalls(t *testing.T) {
+	cpus := runtime.GOMAXPROCS(0)
+	g := newClosedGate(100, 5*cpus)
+
+	require.False(t, g.rounds(10, 200*time.Millisecond, 300*cpus))
+	require.Equal(t, minTolerance, g.tolerance)
+}
+
+func TestServe_ToleratesBusyGoroutinesBesideHungCalls(t *testing.T) {
+	cpus := runtime.GOMAXPROCS(0)
+	g := newClosedGate(100, 2*cpus)
+
+	require.True(t, g.rounds(otherWorkRounds, 20*timeSlice, 20*cpus))
+}
+
 func TestServe_IgnoresBriefOtherWork(t *testing.T) {
 	g := newClosedGate(1000, 0)
 
@@ -140,6 +156,12 @@ func TestServe_MakesProgressBehindHungCalls(t *testing.T) {
 		g := newClosedGate(100, 50)
 		require.False(t, g.rounds(3*int(maxPause/time.Second), time.Second, 90))
 		require.Equal(t, 53, g.admitted)
+	})
+
+	t.Run("long delay from cheap goroutines", func(t *testing.T) {
+		cpus := runtime.GOMAXPROCS(0)
+		g := newClosedGate(100, 50*cpus)
+		require.True(t, g.rounds(int(maxPause/time.Second)+otherWorkRounds, time.Second, 1000*cpus))
 	})
 }
 

@@ -16,8 +16,7 @@ import (
 
 // A CPU quota of half a core stops the process for half of every 100 ms. Signals do the same without privileges.
 func TestAdmission_WorksWithHalfCore(t *testing.T) {
-	// The embedded etcd is in the same process. Under the race detector and on half a core, it delays the probe so much
-	// that the gate takes it for other work, and tolerates a delay that the lease does not survive.
+	// Under the race detector, the child's lease lasts for a minute, so keeping it would show nothing.
 	testkit.SkipUnderRace(t)
 
 	binary, err := os.Executable()
