@@ -143,6 +143,43 @@ func TestHedge_HurriesWhenLittleTrustIsLeft(t *testing.T) {
 	})
 }
 
+func TestHedge_HurriesAfterLateKeepAlive(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		// During an election, keepalives wait instead of failing. Afterwards they are answered in order.
+		var waiting atomic.Int64
+		elected := make(chan struct{})
+		awaitLeader := func() error {
+			place := waiting.Add(1)
+			<-elected
+			<-time.After(time.Duration(place) * time.Millisecond)
+
+			return nil
+		}
+
+		client := &unluckyClient{nodes: 3}
+		term := startSimulatedTerm(t, 10*time.Second, func(config *clientv3.Config) {
+			client.interceptUnary(config)
+			config.DialOptions = append(config.DialOptions, grpc.WithChainStreamInterceptor(func(
+				ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+				options ...grpc.CallOption,
+			) (grpc.ClientStream, error) {
+				stream, err := open(ctx, desc, conn, method, options...)
+				return streamToNode{ClientStream: stream, awaitNode: awaitLeader}, err
+			}))
+		})
+
+		// The renewal began with plenty of trust, but little is left when its read goes to the old leader.
+		<-time.After(term.Remaining() - 700*time.Millisecond)
+		client.hung.Store(1)
+		defer client.hung.Store(0)
+		close(elected)
+
+		<-time.After(time.Minute)
+		require.NoError(t, term.Err())
+	})
+}
+
 // startSimulatedTerm starts a keeper on a simulated etcd, and returns its first term.
 func startSimulatedTerm(t *testing.T, ttl time.Duration, change func(*clientv3.Config)) *Term {
 	t.Helper()
@@ -190,7 +227,7 @@ func (c *unluckyClient) awaitNode(ctx context.Context, node int) error {
 	return status.FromContextError(ctx.Err()).Err()
 }
 
-func (c *unluckyClient) intercept(config *clientv3.Config) {
+func (c *unluckyClient) interceptUnary(config *clientv3.Config) {
 	interceptCalls(func(ctx context.Context, call unaryCall) error {
 		if err := c.awaitNode(ctx, c.pick()); err != nil {
 			return err
@@ -198,6 +235,10 @@ func (c *unluckyClient) intercept(config *clientv3.Config) {
 
 		return call.send()
 	})(config)
+}
+
+func (c *unluckyClient) intercept(config *clientv3.Config) {
+	c.interceptUnary(config)
 
 	config.DialOptions = append(config.DialOptions, grpc.WithChainStreamInterceptor(func(
 		ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,

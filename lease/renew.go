@@ -232,8 +232,7 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 // sent, and raftTerm the Raft term of the latest linearizable response before that. renewOnce returns the earliest time
 // at which the lease can have been renewed.
 func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raftTerm uint64) (time.Duration, error) {
-	slack := t.slack()
-	response, viaProxy, err := k.etcd.keepAlive(ctx, t.id, slack)
+	response, viaProxy, err := k.etcd.keepAlive(ctx, t.id, t.slack())
 	if err != nil {
 		return 0, err
 	}
@@ -270,7 +269,7 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 	}
 
 	minRevision, _ := k.cluster.latest()
-	read, err := k.etcd.read(ctx, reads, slack)
+	read, err := k.etcd.read(ctx, reads, t.slack())
 	if err != nil {
 		return 0, err
 	}
