@@ -82,6 +82,7 @@ func (f *filler[T]) pass(ctx context.Context, e Event[T], end tenure.Position) e
 
 	d.mu.Lock()
 	f.complete(&e)
+	d.consumer.lastRead.Store(f.partition.ID, e.Position)
 	d.buffer.highest = max(d.buffer.highest, end.SequenceNumber())
 
 	// An earlier owner could decode the event and has handled it, or has skipped it.

@@ -141,3 +141,18 @@ func TestRunToEnd_NeedsNoBoundsForEventsThatItHasRead(t *testing.T) {
 		require.Greater(t, w.checkpoint().SequenceNumber, int64(100))
 	})
 }
+
+func TestRunToEnd_CountsUndecodableEventAsRead(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The last event is skipped, and lies beyond the end that the hub reports.
+		stale := stating{backlog(20, undecodableAt(tenure.Permanent(errBroken), 19)), func(source *consumer.Source) {
+			source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
+				last := tenure.At(10)
+				return consumer.Bounds{Generation: "g", NeverTruncated: true, Earliest: tenure.Earliest(), Latest: last}, nil
+			}
+		}}
+
+		require.NoError(t, <-w.runToEnd(stale, w.each(nil)))
+		require.EqualValues(t, 19, w.checkpoint().SequenceNumber)
+	})
+}
