@@ -28,8 +28,10 @@ const (
 	expiringFor = 2 * time.Hour
 
 	// A slow crash loop counts after crashLoopAfter, if no run has lasted longer than crashLoopRun. A deploy and its
-	// rollback are over by then, and hourly restarts are too rare.
+	// rollback are over by then, and hourly restarts are too rare. It also takes crashLoopExits, because a long
+	// maintenance and a restart can fill that time too.
 	crashLoopAfter = time.Hour
+	crashLoopExits = 3
 	crashLoopRun   = 30 * time.Minute
 )
 
@@ -68,8 +70,12 @@ type expiry struct {
 	// The first and the last query that have found it stopped, see [isStopped]. Both are zero once it runs again.
 	stoppedFrom, stoppedUntil time.Time
 
-	// The first and the last query that have found no owner. Both are zero after a long run.
+	// The first and the last query that have found no owner, and the exits from one to the other. All are zero after a
+	// long run.
 	unownedFrom, unownedUntil time.Time
+	exits                     int
+
+	wasUnowned bool // at the previous query
 
 	// When it was first overtaken, and its checkpoint then.
 	overtakenAt         time.Time
@@ -176,8 +182,14 @@ func (e *expiry) followExits(isUnowned bool, now time.Time) {
 	if now.Sub(e.unownedUntil) > crashLoopRun {
 		e.unownedFrom = time.Time{}
 		e.unownedUntil = time.Time{}
+		e.exits = 0
 	}
 
+	if isUnowned && !e.wasUnowned {
+		e.exits++
+	}
+
+	e.wasUnowned = isUnowned
 	if isUnowned {
 		e.unownedFrom = cmp.Or(e.unownedFrom, now)
 		e.unownedUntil = now
@@ -192,7 +204,7 @@ func (e *expiry) observe(checkpoint, dropped int64, now time.Time) {
 	// A healthy client may restart, or fail once, just when its hub drops events. So a stop counts only if it lasts,
 	// or keeps recurring.
 	staysStopped := e.stoppedUntil.Sub(e.stoppedFrom) >= overtakenAgainAfter
-	keepsExiting := e.unownedUntil.Sub(e.unownedFrom) >= crashLoopAfter
+	keepsExiting := e.exits >= crashLoopExits && e.unownedUntil.Sub(e.unownedFrom) >= crashLoopAfter
 	isBehind := checkpoint > e.overtakenCheckpoint || staysStopped || keepsExiting
 
 	switch {

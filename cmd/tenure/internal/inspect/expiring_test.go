@@ -245,3 +245,15 @@ func TestExpiring_NotAfterDeployAndRollback(t *testing.T) {
 		return minute == 100 || minute == 125 || minute == 150
 	})))
 }
+
+func TestExpiring_NotAfterMaintenance(t *testing.T) {
+	t.Parallel()
+
+	// A healthy client is down for 70 minutes. Its hub drops events every two hours, next 20 minutes after the restart.
+	assert.Negative(t, firstExpiring(120, withExits(func(minute int64) bool { return minute >= 150 && minute < 220 })))
+
+	// Another is down for 35 minutes, and is restarted once more.
+	assert.Negative(t, firstExpiring(120, withExits(func(minute int64) bool {
+		return (minute >= 160 && minute < 195) || minute == 220
+	})))
+}
