@@ -154,7 +154,7 @@ func TestHedge_HurriesAfterLateKeepAlive(t *testing.T) {
 			<-elected
 			<-time.After(time.Duration(place) * time.Millisecond)
 
-			return nil
+			return t.Context().Err()
 		}
 
 		client := &unluckyClient{nodes: 3}
