@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
@@ -54,6 +56,7 @@ func TestConsumeToEnd_FailsIfStoppedEarlier(t *testing.T) {
 }
 
 func TestConsumeToEnd_ExplainsTooSmallCapacity(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // The warning takes half a minute.
 	t.Parallel()
 	f := newFleet(t, 1)
 	dir := folderWith(t, map[string]string{"a": "one\n", "b": "two\n"})

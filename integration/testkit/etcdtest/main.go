@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"testing"
 	"time"
 
@@ -25,6 +26,13 @@ func Main(m *testing.M) { os.Exit(Run(m)) }
 func Run(m *testing.M, options ...goleak.Option) int {
 	RunMember()
 	testkit.RaiseParallelism()
+
+	// Tests in virtual time allocate much and keep little, so collections take up to a third of their CPU time. The
+	// integration tests measure time and memory, and keep the setting that users have.
+	if !testkit.Integration && !testkit.UnderRace {
+		debug.SetGCPercent(400)
+	}
+
 	code := m.Run()
 	err := shared.stop()
 	if code == 0 {

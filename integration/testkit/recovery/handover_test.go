@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 )
 
@@ -16,6 +17,7 @@ import (
 // work count, but not the members' CPU time, which the tests with real processes cover.
 
 func TestHandover_AfterJoinAndLeaveIsTimely(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It moves thousands of partitions.
 	t.Parallel()
 
 	for share, limit := range map[int]time.Duration{128: 100 * time.Millisecond, 1024: 250 * time.Millisecond} {

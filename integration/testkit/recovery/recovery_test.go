@@ -14,6 +14,7 @@ import (
 
 // The targets limit the outcome. They can be met without some mechanisms of decision 110, which have unit tests.
 func TestRecovery_MeetsTargets(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // The medians take dozens of runs with a large fleet.
 	t.Parallel()
 
 	// The limits of claims on a small etcd are higher, because claims are resent there.
