@@ -56,6 +56,7 @@ type gate struct {
 	mu sync.Mutex // guards all fields
 
 	admitted int         // goroutines that have entered and not left
+	blocked  int         // how many of them probably wait for something other than a CPU, see countBlocked
 	line     []chan bool // each receives true if it is admitted, and false if it should try again
 
 	probeBegan time.Time // zero unless a probe is waiting, or is keeping the gate closed
@@ -107,7 +108,7 @@ func (g *gate) abandon(place chan bool) {
 	if at := slices.Index(g.line, place); at >= 0 {
 		g.line = slices.Delete(g.line, at, at+1)
 	} else if <-place {
-		g.admitted--
+		g.dismiss()
 	}
 }
 
@@ -115,7 +116,21 @@ func (g *gate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
+	g.dismiss()
+}
+
+// dismiss ends an admission. The caller holds g.mu.
+func (g *gate) dismiss() {
 	g.admitted--
+	g.blocked = min(g.blocked, g.admitted)
+}
+
+// countBlocked draws on a reading of the run queue. If 30 calls are in progress, two goroutines wait for a CPU, and
+// there is one CPU besides ours, at least 27 calls are blocked. A long queue shows nothing, so the count stands until
+// fewer calls are in progress. The caller holds g.mu.
+func (g *gate) countBlocked(queue int) {
+	otherCPUs := runtime.GOMAXPROCS(0) - 1
+	g.blocked = max(g.blocked, g.admitted-queue-otherCPUs)
 }
 
 // admitIfOpen admits the caller unless the gate is closed, and starts a probe if one is due. The caller holds g.mu.
@@ -130,7 +145,10 @@ func (g *gate) admitIfOpen() bool {
 
 	case now.Sub(g.checkedAt) >= probeInterval:
 		g.checkedAt = now
-		if starvation.RunQueueLength() <= shortQueue() {
+		queue := starvation.RunQueueLength()
+		g.countBlocked(queue)
+
+		if queue <= shortQueue() {
 			g.tolerance = minTolerance
 			break
 		}
@@ -172,12 +190,13 @@ type round struct {
 type history struct {
 	congestedAt time.Time       // when the delay last exceeded the tolerance
 	admittedAt  time.Time       // when a goroutine was last admitted
-	wasStuck    bool            // that admission came after maxPause, and not because a CPU was free
 	otherDelays []time.Duration // of the latest consecutive rounds in which other work filled the run queue
 }
 
 // serve admits goroutines from the line after a round, or opens the gate and returns true. The caller holds g.mu.
 func (g *gate) serve(h *history, r round) (isOpen bool) {
+	g.countBlocked(r.queue)
+
 	// A CPU is free while calls are waiting, so any other work that raised the tolerance has ended.
 	isQuick := r.delay < quickRound
 	if isQuick && len(g.line) > 0 {
@@ -191,7 +210,7 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 
 	// If most of the run queue cannot be calls, holding them back does not shorten it. It would only starve handlers
 	// that wait for I/O, so the gate tolerates this delay.
-	if !isQuick && g.isOtherWork(h, r) {
+	if !isQuick && g.isOtherWork(r) {
 		h.otherDelays = append(h.otherDelays, r.delay)
 	} else {
 		h.otherDelays = nil
@@ -205,8 +224,13 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 	}
 
 	// Either the calls in progress compute for seconds, or they are blocked and hide other work from the rule above.
-	// The gate cannot tell which, so it tolerates a moderate delay. In the first case, that puts the lease at risk.
+	// The gate cannot tell which, so it assumes the latter and tolerates a moderate delay. In the first case, that puts
+	// the lease at risk.
 	isStuck := r.ended.Sub(h.admittedAt) >= maxPause
+	if isStuck {
+		g.blocked = g.admitted
+	}
+
 	if isStuck && r.delay <= guessTolerance {
 		g.tolerance = guessTolerance
 		g.open()
@@ -224,24 +248,24 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 	if isQuick || isStuck {
 		g.admitFromLine(max(1, shortQueue()-r.queue))
 		h.admittedAt = r.ended
-		h.wasStuck = !isQuick
 	}
 
 	return false
 }
 
 // isOtherWork reports whether the calls in progress are too few to explain a round. The caller holds g.mu.
-func (g *gate) isOtherWork(h *history, r round) bool {
-	ofCalls := maxFanOut * g.admitted
-	if r.queue <= ofCalls {
+func (g *gate) isOtherWork(r round) bool {
+	if r.queue <= maxFanOut*g.admitted {
 		return false
 	}
 
 	// Cheap goroutines, such as those that timers wake, pile up behind calls that compute. If we blamed them, a higher
-	// tolerance would admit more calls, and more would pile up. So the delay must be too long for the calls as well,
-	// unless those have not returned for so long that they are probably blocked.
-	delayOfCalls := time.Duration(ofCalls) * timeSlice / time.Duration(runtime.GOMAXPROCS(0))
-	return r.delay > delayOfCalls || h.wasStuck
+	// tolerance would admit more calls, and more would pile up. So the delay must be too long for the calls as well.
+	// Blocked ones do not count, or three slow calls would keep the gate closed whenever the program's server is busy.
+	mayCompute := maxFanOut * (g.admitted - g.blocked)
+	delayOfCalls := time.Duration(mayCompute) * timeSlice / time.Duration(runtime.GOMAXPROCS(0))
+
+	return r.delay > delayOfCalls
 }
 
 // admitFromLine admits up to n goroutines, in the order of their arrival. The caller holds g.mu.

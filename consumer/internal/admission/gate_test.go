@@ -129,6 +129,47 @@ func TestServe_ToleratesBusyGoroutinesBesideHungCalls(t *testing.T) {
 	require.True(t, g.rounds(otherWorkRounds, 20*timeSlice, 20*cpus))
 }
 
+func TestServe_DoesNotBlameBlockedCalls(t *testing.T) {
+	cpus := runtime.GOMAXPROCS(0)
+	g := newClosedGate(100, 30*cpus)
+
+	// The run queue is empty, so the calls in progress wait for I/O. All but a few slow ones return.
+	require.False(t, g.rounds(1, timeSlice, 0))
+	for range 25 * cpus {
+		g.leave()
+	}
+
+	// The program's server gets busy.
+	require.True(t, g.rounds(otherWorkRounds, 200*time.Millisecond, 300*cpus))
+}
+
+func TestServe_ForgetsBlockedCallsThatHaveReturned(t *testing.T) {
+	cpus := runtime.GOMAXPROCS(0)
+	g := newClosedGate(100*cpus, 30*cpus)
+
+	// The calls in progress wait for I/O, and return.
+	require.False(t, g.rounds(1, timeSlice, 0))
+	for range 30 * cpus {
+		g.leave()
+	}
+
+	// The next ones compute, and cheap goroutines pile up behind them.
+	g.admitFromLine(5 * cpus)
+	require.False(t, g.rounds(10, 200*time.Millisecond, 300*cpus))
+}
+
+func TestServe_WaitsForHungCallsOnlyOnce(t *testing.T) {
+	cpus := runtime.GOMAXPROCS(0)
+	g := newClosedGate(100, 8*cpus)
+
+	// The server was busy before the calls began to hang, so the gate gives way only after maxPause.
+	require.True(t, g.rounds(20, 350*time.Millisecond, 300*cpus))
+
+	// The delay rises, and the next probe closes the gate.
+	g.history = history{congestedAt: g.now, admittedAt: g.now}
+	require.True(t, g.rounds(otherWorkRounds, 450*time.Millisecond, 300*cpus))
+}
+
 func TestServe_IgnoresBriefOtherWork(t *testing.T) {
 	g := newClosedGate(1000, 0)
 
