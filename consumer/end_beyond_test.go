@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/consumertest"
+	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
 func TestRunToEnd_RemembersTruncation(t *testing.T) {
@@ -142,17 +143,48 @@ func TestRunToEnd_NeedsNoBoundsForEventsThatItHasRead(t *testing.T) {
 	})
 }
 
+// withStaleEnd makes a stream a hub that keeps reporting the same end.
+func withStaleEnd(s consumer.Stream[int64], last int64) stating {
+	bounds := consumer.Bounds{Generation: "g", NeverTruncated: true, Earliest: tenure.Earliest(), Latest: tenure.At(last)}
+	return stating{s, func(source *consumer.Source) {
+		source.Bounds = func(context.Context, string) (consumer.Bounds, error) { return bounds, nil }
+	}}
+}
+
 func TestRunToEnd_CountsUndecodableEventAsRead(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// The last event is skipped, and lies beyond the end that the hub reports.
-		stale := stating{backlog(20, undecodableAt(tenure.Permanent(errBroken), 19)), func(source *consumer.Source) {
-			source.Bounds = func(context.Context, string) (consumer.Bounds, error) {
-				last := tenure.At(10)
-				return consumer.Bounds{Generation: "g", NeverTruncated: true, Earliest: tenure.Earliest(), Latest: last}, nil
-			}
-		}}
+		stale := withStaleEnd(backlog(20, undecodableAt(tenure.Permanent(errBroken), 19)), 10)
 
 		require.NoError(t, <-w.runToEnd(stale, w.each(nil)))
 		require.EqualValues(t, 19, w.checkpoint().SequenceNumber)
+	})
+}
+
+func TestRunToEnd_CountsEndOfPageAsRead(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// A wrapper of the hub has filtered out events 3 to 19.
+		filtered := numbered(0, 1, 2)
+		filtered.End = tenure.At(19)
+
+		require.NoError(t, <-w.runToEnd(withStaleEnd(pages(filtered), 10), w.each(nil)))
+		require.EqualValues(t, 19, w.checkpoint().SequenceNumber)
+	})
+}
+
+func TestRunToEnd_CountsJumpAsRead(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// An earlier owner has handled all events but number 5.
+		w.store(withList(tenure.At(4).WithGeneration("g"), seqset.Range{From: 6, To: 4999}))
+
+		// Opening a reader takes a while, so the run may end before the one after the jump has read anything.
+		slow := stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
+			pass(3 * time.Second)
+			return backlog(5000).open(ctx, id, after)
+		}}
+
+		c := w.newNightly(withStaleEnd(slow, 4990), w.each(nil), options{Concurrency: 4})
+		require.NoError(t, <-w.callRunToEnd(c))
+		require.EqualValues(t, 4999, w.checkpoint().SequenceNumber)
 	})
 }

@@ -171,6 +171,11 @@ func (f *filler[T]) add(events []Event[T], end tenure.Position) error {
 
 	defer signal(d.changed)
 
+	// Events that the reader has filtered out exist too. An end that only repeats the checkpoint shows nothing.
+	if end.SequenceNumber() > f.after.SequenceNumber() {
+		d.consumer.lastRead.Store(f.partition.ID, end)
+	}
+
 	f.receive(events)
 	d.schedule.EndPage(end)
 	f.after = end
@@ -222,7 +227,6 @@ func (f *filler[T]) receive(events []Event[T]) {
 
 	d.buffer.lastTime = events[len(events)-1].Time
 	d.buffer.lastReadAt = now
-	d.consumer.lastRead.Store(f.partition.ID, d.buffer.lastEvent)
 
 	// An estimate that is too low overfills the buffer. So it rises immediately, and decays slowly.
 	average := totalSize / int64(len(events))
