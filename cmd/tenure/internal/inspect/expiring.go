@@ -74,6 +74,7 @@ type expiry struct {
 	// long run.
 	unownedFrom, unownedUntil time.Time
 	exits                     int
+	excusedFor                time.Duration // how much of that time does not count towards a crash loop
 
 	wasUnowned bool // at the previous query
 
@@ -177,16 +178,26 @@ func (e *expiry) followStop(isStopped bool, now time.Time) {
 	}
 }
 
+func (e *expiry) staysStopped() bool { return e.stoppedUntil.Sub(e.stoppedFrom) >= overtakenAgainAfter }
+
 // followExits follows a crash loop that is too slow to be one stop, as when a pod runs out of memory after minutes.
 func (e *expiry) followExits(isUnowned bool, now time.Time) {
 	if now.Sub(e.unownedUntil) > crashLoopRun {
 		e.unownedFrom = time.Time{}
 		e.unownedUntil = time.Time{}
 		e.exits = 0
+		e.excusedFor = 0
+		e.wasUnowned = false
 	}
 
 	if isUnowned && !e.wasUnowned {
 		e.exits++
+	}
+
+	// Only the first minutes of a long outage count. Otherwise an hour of maintenance, a deploy and its rollback would
+	// make a loop.
+	if isUnowned && e.wasUnowned && e.staysStopped() {
+		e.excusedFor += now.Sub(e.unownedUntil)
 	}
 
 	e.wasUnowned = isUnowned
@@ -203,9 +214,8 @@ func (e *expiry) observe(checkpoint, dropped int64, now time.Time) {
 
 	// A healthy client may restart, or fail once, just when its hub drops events. So a stop counts only if it lasts,
 	// or keeps recurring.
-	staysStopped := e.stoppedUntil.Sub(e.stoppedFrom) >= overtakenAgainAfter
-	keepsExiting := e.exits >= crashLoopExits && e.unownedUntil.Sub(e.unownedFrom) >= crashLoopAfter
-	isBehind := checkpoint > e.overtakenCheckpoint || staysStopped || keepsExiting
+	keepsExiting := e.exits >= crashLoopExits && e.unownedUntil.Sub(e.unownedFrom)-e.excusedFor >= crashLoopAfter
+	isBehind := checkpoint > e.overtakenCheckpoint || e.staysStopped() || keepsExiting
 
 	switch {
 	case !isOvertaken:

@@ -257,3 +257,24 @@ func TestExpiring_NotAfterMaintenance(t *testing.T) {
 		return (minute >= 160 && minute < 195) || minute == 220
 	})))
 }
+
+func TestExpiring_NotAfterMaintenanceAndRestarts(t *testing.T) {
+	t.Parallel()
+
+	// A healthy client is down for an hour. A deploy and its rollback follow, and then its hub drops events.
+	assert.Negative(t, firstExpiring(120, withExits(func(minute int64) bool {
+		return (minute >= 150 && minute < 210) || minute == 215 || minute == 220
+	})))
+
+	// Another is restarted before the maintenance, and after it.
+	assert.Negative(t, firstExpiring(120, withExits(func(minute int64) bool {
+		return minute == 145 || (minute >= 150 && minute < 210) || minute == 220
+	})))
+}
+
+func TestExpiring_InCrashLoopWithLongOutages(t *testing.T) {
+	t.Parallel()
+
+	// A client is down for 15 of every 20 minutes, but is running whenever an hourly deletion happens.
+	assert.EqualValues(t, 120, firstExpiring(60, withExits(func(minute int64) bool { return (minute+3)%20 >= 5 })))
+}
