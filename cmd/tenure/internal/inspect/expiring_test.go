@@ -278,3 +278,12 @@ func TestExpiring_InCrashLoopWithLongOutages(t *testing.T) {
 	// A client is down for 15 of every 20 minutes, but is running whenever an hourly deletion happens.
 	assert.EqualValues(t, 120, firstExpiring(60, withExits(func(minute int64) bool { return (minute+3)%20 >= 5 })))
 }
+
+func TestExpiring_InCrashLoopLongAfterMaintenance(t *testing.T) {
+	t.Parallel()
+
+	// A maintenance of 100 minutes does not excuse the crash loop that begins an hour after it.
+	assert.EqualValues(t, 240, firstExpiring(120, withExits(func(minute int64) bool {
+		return minute < 100 || (minute >= 160 && minute%8 >= 3)
+	})))
+}
