@@ -125,12 +125,12 @@ func (g *gate) dismiss() {
 	g.blocked = min(g.blocked, g.admitted)
 }
 
-// countBlocked draws on a reading of the run queue. If 30 calls are in progress, two goroutines wait for a CPU, and
-// there is one CPU besides ours, at least 27 calls are blocked. A long queue shows nothing, so the count stands until
-// fewer calls are in progress. The caller holds g.mu.
-func (g *gate) countBlocked(queue int) {
+// countBlocked takes an upper bound of the calls that wait for a CPU. If that is two, 30 calls are in progress, and
+// there is one CPU besides ours, at least 27 are blocked. A high bound shows nothing, so the count stands until fewer
+// calls are in progress. The caller holds g.mu.
+func (g *gate) countBlocked(runnable int) {
 	otherCPUs := runtime.GOMAXPROCS(0) - 1
-	g.blocked = max(g.blocked, g.admitted-queue-otherCPUs)
+	g.blocked = max(g.blocked, g.admitted-runnable-otherCPUs)
 }
 
 // admitIfOpen admits the caller unless the gate is closed, and starts a probe if one is due. The caller holds g.mu.
@@ -186,6 +186,12 @@ type round struct {
 	queue int // the length of the run queue at the end
 }
 
+// timeSlices returns for how many busy goroutines the round had room. In 120 ms on one CPU, at most 12 calls can have
+// kept computing, however long the run queue is.
+func (r round) timeSlices() int {
+	return int(r.delay * time.Duration(runtime.GOMAXPROCS(0)) / timeSlice)
+}
+
 // history is the probe's memory of earlier rounds.
 type history struct {
 	congestedAt time.Time       // when the delay last exceeded the tolerance
@@ -206,6 +212,7 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 	isTolerable := r.delay <= g.tolerance
 	if !isTolerable {
 		h.congestedAt = r.ended
+		g.countBlocked(r.timeSlices())
 	}
 
 	// If most of the run queue cannot be calls, holding them back does not shorten it. It would only starve handlers
@@ -253,7 +260,7 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 	return false
 }
 
-// isOtherWork reports whether the calls in progress are too few to explain a round. The caller holds g.mu.
+// isOtherWork reports whether to blame a round on goroutines other than calls. The caller holds g.mu.
 func (g *gate) isOtherWork(r round) bool {
 	if r.queue <= maxFanOut*g.admitted {
 		return false
@@ -262,10 +269,13 @@ func (g *gate) isOtherWork(r round) bool {
 	// Cheap goroutines, such as those that timers wake, pile up behind calls that compute. If we blamed them, a higher
 	// tolerance would admit more calls, and more would pile up. So the delay must be too long for the calls as well.
 	// Blocked ones do not count, or three slow calls would keep the gate closed whenever the program's server is busy.
-	mayCompute := maxFanOut * (g.admitted - g.blocked)
-	delayOfCalls := time.Duration(mayCompute) * timeSlice / time.Duration(runtime.GOMAXPROCS(0))
+	if r.timeSlices() >= maxFanOut*(g.admitted-g.blocked) {
+		return true
+	}
 
-	return r.delay > delayOfCalls
+	// The cause is unclear. But if the line is short, a mistake cannot escalate. Even if all calls in it computed,
+	// they would only about double the delay.
+	return len(g.line) <= r.timeSlices()
 }
 
 // admitFromLine admits up to n goroutines, in the order of their arrival. The caller holds g.mu.

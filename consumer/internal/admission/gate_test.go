@@ -116,7 +116,7 @@ func TestServe_AllowsForGoroutinesOfCalls(t *testing.T) {
 
 func TestServe_IgnoresCheapGoroutinesBehindCalls(t *testing.T) {
 	cpus := runtime.GOMAXPROCS(0)
-	g := newClosedGate(100, 5*cpus)
+	g := newClosedGate(100*cpus, 5*cpus)
 
 	require.False(t, g.rounds(10, 200*time.Millisecond, 300*cpus))
 	require.Equal(t, minTolerance, g.tolerance)
@@ -124,14 +124,14 @@ func TestServe_IgnoresCheapGoroutinesBehindCalls(t *testing.T) {
 
 func TestServe_ToleratesBusyGoroutinesBesideHungCalls(t *testing.T) {
 	cpus := runtime.GOMAXPROCS(0)
-	g := newClosedGate(100, 2*cpus)
+	g := newClosedGate(100*cpus, 2*cpus)
 
 	require.True(t, g.rounds(otherWorkRounds, 20*timeSlice, 20*cpus))
 }
 
 func TestServe_DoesNotBlameBlockedCalls(t *testing.T) {
 	cpus := runtime.GOMAXPROCS(0)
-	g := newClosedGate(100, 30*cpus)
+	g := newClosedGate(100*cpus, 30*cpus)
 
 	// The run queue is empty, so the calls in progress wait for I/O. All but a few slow ones return.
 	require.False(t, g.rounds(1, timeSlice, 0))
@@ -141,6 +141,39 @@ func TestServe_DoesNotBlameBlockedCalls(t *testing.T) {
 
 	// The program's server gets busy.
 	require.True(t, g.rounds(otherWorkRounds, 200*time.Millisecond, 300*cpus))
+}
+
+func TestServe_CountsBlockedCallsBehindLongQueue(t *testing.T) {
+	cpus := runtime.GOMAXPROCS(0)
+	g := newClosedGate(100*cpus, 30*cpus)
+
+	// Calls begin while the program's server is busy. If they all computed, the round would take 300 ms.
+	require.False(t, g.rounds(1, 150*time.Millisecond, 100*cpus))
+
+	// All but a few slow ones return.
+	for range 26 * cpus {
+		g.leave()
+	}
+
+	require.True(t, g.rounds(otherWorkRounds, 150*time.Millisecond, 100*cpus))
+}
+
+func TestServe_GivesWayIfFewCallsWait(t *testing.T) {
+	cpus := runtime.GOMAXPROCS(0)
+	g := newClosedGate(4*cpus, 4*cpus)
+
+	require.True(t, g.rounds(otherWorkRounds, 150*time.Millisecond, 100*cpus))
+}
+
+func TestGate_CountsBlockedCallsWhileOpen(t *testing.T) {
+	g := newGate()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	// There are more calls in progress than this process has goroutines.
+	g.admitted = 100_000
+	require.True(t, g.admitIfOpen())
+	require.Positive(t, g.blocked)
 }
 
 func TestServe_ForgetsBlockedCallsThatHaveReturned(t *testing.T) {
@@ -160,7 +193,7 @@ func TestServe_ForgetsBlockedCallsThatHaveReturned(t *testing.T) {
 
 func TestServe_WaitsForHungCallsOnlyOnce(t *testing.T) {
 	cpus := runtime.GOMAXPROCS(0)
-	g := newClosedGate(100, 8*cpus)
+	g := newClosedGate(100*cpus, 8*cpus)
 
 	// The server was busy before the calls began to hang, so the gate gives way only after maxPause.
 	require.True(t, g.rounds(20, 350*time.Millisecond, 300*cpus))
@@ -195,13 +228,13 @@ func TestServe_MakesProgressBehindHungCalls(t *testing.T) {
 
 	t.Run("long delay", func(t *testing.T) {
 		g := newClosedGate(100, 50)
-		require.False(t, g.rounds(3*int(maxPause/time.Second), time.Second, 90))
+		require.False(t, g.rounds(3*int(maxPause/time.Second), time.Second, max(90, shortQueue())))
 		require.Equal(t, 53, g.admitted)
 	})
 
 	t.Run("long delay from cheap goroutines", func(t *testing.T) {
 		cpus := runtime.GOMAXPROCS(0)
-		g := newClosedGate(100, 50*cpus)
+		g := newClosedGate(300*cpus, 50*cpus)
 		require.True(t, g.rounds(int(maxPause/time.Second)+otherWorkRounds, time.Second, 1000*cpus))
 	})
 }
