@@ -334,3 +334,20 @@ func TestResetIfNew_ConcurrentRunsAllSucceed(t *testing.T) {
 	require.Equal(t, 5, strings.Count(logs.String(), "200 partitions have a checkpoint"))
 	f.requireCheckpoints(slices.Repeat([]int64{9}, 200)...)
 }
+
+func TestResetIfNew_MoreRunsThanLinksAllSucceed(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, hubsim.Options{Partitions: 2})
+
+	// The first partition is empty, so each run keeps its link for seconds. The hub allows five.
+	runs := make([]*process, 8)
+	for i := range runs {
+		runs[i] = f.startIfNew("latest")
+	}
+
+	for _, run := range runs {
+		require.Empty(t, run.lines())
+	}
+
+	f.requireCheckpoints(-1, -1)
+}

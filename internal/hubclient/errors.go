@@ -69,6 +69,9 @@ func (c *Client) ShouldRetry(err error) bool {
 // IsPassing reports whether the same request may succeed later.
 func IsPassing(err error) bool { return !isMistake(err) && (isOutage(err) || isAmbiguous(err)) }
 
+// IsLimited reports whether a partition has the maximum number of readers, or the namespace that of connections.
+func IsLimited(err error) bool { return mentions(err, "amqp:resource-limit-exceeded") }
+
 // isMistake reports whether err shows that a name or the credentials are wrong.
 func isMistake(err error) bool {
 	host, isDNS := errors.AsType[*net.DNSError](err)

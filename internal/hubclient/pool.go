@@ -165,7 +165,7 @@ func (p *pool) has(c *pooled) bool {
 
 // yieldIfLimited gives all extra connections back if err says that the namespace is full. Its producers need them more.
 func (p *pool) yieldIfLimited(err error) {
-	if !mentions(err, "amqp:resource-limit-exceeded") {
+	if !IsLimited(err) {
 		return
 	}
 

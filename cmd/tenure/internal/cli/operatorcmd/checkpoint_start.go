@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
@@ -14,11 +15,16 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // This file is "tenure checkpoint reset --if-new". A deployment repeats that command, perhaps in all of its pods
 // concurrently, so it writes all checkpoints or none, and only to a group that has not started. See decision 118.
+
+// linkWait is for how long a run tries again while the hub has no link to spare.
+const linkWait = 30 * time.Second
 
 // startGroup gives the named group its start position, if it is new.
 func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to consume.Target) error {
@@ -40,7 +46,26 @@ func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to c
 	return withAnyGroup(ctx, a, name, func(s *groupScope) error { return s.startIfNew(f, to) })
 }
 
+// startIfNew waits for its turn at the hub, which allows five links to a partition. If six pods run the command, one
+// is refused before any of the others has started the group.
 func (s *groupScope) startIfNew(f resetFlags, to consume.Target) error {
+	deadline := time.Now().Add(linkWait)
+	backoff := retry.NewBackoff(time.Second, 4*time.Second)
+
+	for {
+		err := s.tryStartIfNew(f, to)
+		if !hubclient.IsLimited(err) || time.Now().After(deadline) {
+			return err
+		}
+
+		s.Notef("the event hub has too many readers (will retry)")
+		if err := backoff.Wait(s.ctx); err != nil {
+			return fmt.Errorf("wait for a link: %w", err)
+		}
+	}
+}
+
+func (s *groupScope) tryStartIfNew(f resetFlags, to consume.Target) error {
 	// A repeated deployment must not depend on the event hub.
 	if now := s.mirror.Snapshot(); !now.IsNew() {
 		s.noteStarted(now)
