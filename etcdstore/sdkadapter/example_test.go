@@ -16,7 +16,8 @@ import (
 	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
 )
 
-// The SDK's Processor runs on etcd without changes.
+// The SDK's Processor runs on etcd without changes. In the repository, examples/processor is a complete program, which
+// also stops on SIGTERM without repeating events.
 func ExampleNew() {
 	ctx := context.Background()
 	client, err := etcdenv.Connect(ctx, nil)
@@ -76,7 +77,12 @@ func handle(ctx context.Context, partition *azeventhubs.ProcessorPartitionClient
 		for _, event := range events {
 			fmt.Printf("%s\n", event.Body)
 		}
-		if err := partition.UpdateCheckpoint(ctx, events[len(events)-1], nil); err != nil {
+
+		// A shutdown must not cancel the checkpoint, or the next owner repeats the batch.
+		storing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		err = partition.UpdateCheckpoint(storing, events[len(events)-1], nil)
+		cancel()
+		if err != nil {
 			log.Print(err) // If the Processor still owns the partition, it opens it again.
 			return
 		}

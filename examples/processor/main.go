@@ -1,0 +1,133 @@
+// Command processor prints the events of an event hub with the Azure SDK's Processor, and keeps its ownerships and
+// checkpoints in etcd instead of Blob storage. Start any number of processes: they share the hub's partitions.
+// docs/go/processor.md explains the program, and runs it without an Azure account.
+//
+//	export EVENTHUB_CONNECTION_STRING='Endpoint=sb://...;EntityPath=orders'
+//	export TENURE_ENDPOINTS=localhost:2379
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/etcdstore/etcdenv"
+	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx)
+	stop()
+	if err != nil && !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context) error {
+	connectionString := os.Getenv("EVENTHUB_CONNECTION_STRING")
+	client, err := azeventhubs.NewConsumerClientFromConnectionString(
+		connectionString, "", azeventhubs.DefaultConsumerGroup, nil)
+	if err != nil {
+		return fmt.Errorf("read EVENTHUB_CONNECTION_STRING: %w", err)
+	}
+	defer func() { _ = client.Close(context.Background()) }()
+
+	etcd, err := etcdenv.Connect(ctx, nil) // reads TENURE_ENDPOINTS
+	if err != nil {
+		return err
+	}
+	defer func() { _ = etcd.Close() }()
+
+	store, err := etcdstore.NewCheckpointStore(ctx, etcd, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = store.Close(ctx) }() // works even if ctx is canceled
+
+	// By default, the SDK claims one partition per round, and starts at the latest event.
+	options := &azeventhubs.ProcessorOptions{
+		LoadBalancingStrategy: azeventhubs.ProcessorStrategyGreedy,
+		StartPositions: azeventhubs.StartPositions{
+			Default: azeventhubs.StartPosition{Earliest: new(true)},
+		},
+	}
+	processor, err := azeventhubs.NewProcessor(client, sdkadapter.New(store), options)
+	if err != nil {
+		return err
+	}
+
+	return process(ctx, processor)
+}
+
+// process reads each partition that the Processor claims, until ctx is canceled.
+func process(ctx context.Context, processor *azeventhubs.Processor) error {
+	// The Processor gives up its partitions as soon as its context is canceled.
+	// That must wait until the readers have stored their last checkpoints.
+	balancing, stopBalancing := context.WithCancel(context.WithoutCancel(ctx))
+	result := make(chan error, 1)
+	go func() { result <- processor.Run(balancing) }()
+
+	var readers sync.WaitGroup
+	for {
+		partition := processor.NextPartitionClient(ctx)
+		if partition == nil {
+			break
+		}
+
+		readers.Go(func() {
+			err := read(ctx, partition)
+			if err != nil && !errors.Is(err, context.Canceled) {
+				log.Printf("partition %s: %v", partition.PartitionID(), err)
+			}
+		})
+	}
+
+	readers.Wait()
+	stopBalancing()
+
+	return <-result
+}
+
+// read handles a partition's events until ctx is canceled or a call fails.
+func read(ctx context.Context, partition *azeventhubs.ProcessorPartitionClient) error {
+	// If the Processor still owns the partition, its next round opens it again.
+	defer func() { _ = partition.Close(context.Background()) }()
+
+	id := partition.PartitionID()
+	for ctx.Err() == nil {
+		waiting, cancel := context.WithTimeout(ctx, time.Second)
+		events, err := partition.ReceiveEvents(waiting, 100, nil)
+		cancel()
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+		if len(events) == 0 {
+			continue
+		}
+
+		for _, event := range events {
+			fmt.Printf("%s %d %s\n", id, event.SequenceNumber, event.Body)
+		}
+
+		// SIGTERM must not cancel the checkpoint, or the next owner repeats the batch.
+		uncanceled := context.WithoutCancel(ctx)
+		storing, cancel := context.WithTimeout(uncanceled, 10*time.Second)
+		err = partition.UpdateCheckpoint(storing, events[len(events)-1], nil)
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
