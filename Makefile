@@ -126,7 +126,7 @@ test-servers: build compile-etcds ## Test with etcd 3.5 and 3.6, and check that 
 	$(INTEGRATION_TEST) -parallel 5 -run '^TestOtherEtcd' ./integration
 
 .PHONY: test-haproxy
-test-haproxy: ## Test the advice for load balancers in docs/etcd.md (2 min); needs HAProxy
+test-haproxy: ## Test the advice for load balancers in docs/etcd/proxies.md (2 min); needs HAProxy
 	$(GO_TEST) -tags integration,haproxy -vet=off -count 1 -timeout 20m -parallel 4 -run '^TestHAProxy_' ./cmd/tenure
 
 .PHONY: test-azure

@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// unstableMarker is the last paragraph of the comment of each name that README.md exempts from compatibility. On a
-// type, it covers the fields and methods too.
+// unstableMarker is the last paragraph of the comment of each name that docs/releasing.md exempts from compatibility.
+// On a type, it covers the fields and methods too.
 const unstableMarker = "Not stable: this is for Tenure's own packages, and may change or be removed in any release."
 
 func unstableNames() []string {

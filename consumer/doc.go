@@ -35,7 +35,7 @@
 //
 // # Failures
 //
-// What happens after a failed call depends on its error. "Failures" in docs/go.md has the table for all callbacks.
+// What happens after a failed call depends on its error. docs/go/failures.md has the table for all callbacks.
 //
 //   - Any error, or a panic: the event is retried after 1 s, 2 s, and so on up to a minute. It is skipped after
 //     [Options].SkipAfter attempts, by default never. [Event].Attempt counts them.
@@ -51,14 +51,15 @@
 // next one is retried, and blocks its partition or key. To filter events, return nil.
 //
 // Attempts and the delays of RetryAfter survive a move or a deployment, for the 250 oldest failing events of a
-// partition. A call that kills the process is not counted. "The owner changes" in docs/go.md covers crashes and resets.
+// partition. A call that kills the process is not counted. For crashes and resets, see
+// docs/go/failures.md#the-owner-changes.
 //
 // Each skipped event is recorded in etcd and listed by "tenure event list". The record holds the position and the
 // error, but not the event itself. For an event hub, "tenure peek" prints it until it expires. To keep it, save it
 // with [Handler.OnSkip]. If a reset delivers the event again and it succeeds, its record is deleted.
 //
 // If all calls fail, a dependency is assumed to be down, and the failing keys take turns with their retries until a
-// call succeeds, see "Every call fails" in docs/go.md. "tenure partition list" shows the failing event.
+// call succeeds, see docs/go/failures.md#every-call-fails. "tenure partition list" shows the failing event.
 //
 // A partition does not move because its calls fail. To take partitions from a broken machine, set
 // [balancer.Options].Check.

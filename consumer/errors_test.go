@@ -69,7 +69,7 @@ func TestErrors_MeanWhatTheGuideSays(t *testing.T) {
 func documentedOutcomes(t *testing.T) map[string][]string {
 	t.Helper()
 
-	guide, err := os.ReadFile("../docs/go.md")
+	guide, err := os.ReadFile("../docs/go/failures.md")
 	require.NoError(t, err)
 
 	_, table, _ := strings.Cut(string(guide), "| Error from | Unmarked | `Transient` | `Permanent` | Panic |\n")

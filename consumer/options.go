@@ -47,8 +47,8 @@ type Options struct {
 	// only to events that cannot be decoded.
 	//
 	// During an outage of a dependency, good events are skipped too, unless the errors are marked with [tenure.Transient].
-	// While a dependency is assumed to be down, only the failures of the oldest event are attempts, see "Every call fails"
-	// in docs/go.md.
+	// While a dependency is assumed to be down, only the failures of the oldest event are attempts, see
+	// docs/go/failures.md#every-call-fails.
 	//
 	// Defaults to 0: skip only after a [tenure.Permanent] error.
 	SkipAfter int

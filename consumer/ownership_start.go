@@ -164,7 +164,7 @@ func (o *ownership[T]) logStart(where string, passesEvents bool) {
 
 	o.consumer.loggedPassing.Do(func() {
 		o.log.Warn("group has no checkpoint, passing over any events before its start", start,
-			zap.String("remedy", `if it had another name or host name before, see "Rename a group" in docs/operations.md`))
+			zap.String("remedy", "if it had another name or host name before, see docs/operations/rename-group.md"))
 	})
 }
 

@@ -27,7 +27,7 @@ render statefulset.yaml workers fleet.yaml <<'END'
 A fleet of your own workers under "tenure run". The image must contain both: see ../Dockerfile.
 
 A restarted pod keeps its name, and --grace reserves its partitions for it, so a rolling restart moves none. They are
-not processed while the pod is down. Drain pods before you lower "replicas" (docs/operations.md).
+not processed while the pod is down. Drain pods before you lower "replicas" (docs/operations/maintenance.md).
 END
 
 render monitor.yaml tenure monitor.yaml <<'END'

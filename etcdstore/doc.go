@@ -15,8 +15,8 @@
 // With both, your program decides which process owns which partition. Package balancer does that for you, and runs a
 // handler for each. To share a list of work that ends, use package consumer/job.
 //
-// If etcd is restored from a snapshot, follow docs/etcd.md, which keeps etcd down for a TTL and raises its revision.
-// Otherwise a partition can have two owners, and old fences can become valid again.
+// If etcd is restored from a snapshot, follow docs/runbooks/etcd-lost.md, which keeps etcd down for a TTL and raises
+// its revision. Otherwise a partition can have two owners, and old fences can become valid again.
 //
 // In the repository, docs/design.md states the guarantees and docs/wire-format.md specifies the records. To read the
 // implementation, start with claim.go, checkpoint.go and release.go.

@@ -35,14 +35,14 @@ func TestExampleProgram_SharesHubAndResumes(t *testing.T) {
 	out, err := compile.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 
-	stopFirst := s.runExample(program, "first")
+	first := s.runExample(program, "first")
 	s.awaitShares(map[string]int{"first": 4})
-	stopSecond := s.runExample(program, "second")
+	second := s.runExample(program, "second")
 	s.awaitShares(map[string]int{"first": 2, "second": 2})
-	stopFirst()
+	first.stop()
 	s.awaitShares(map[string]int{"second": 4})
 	s.awaitAll()
-	stopSecond()
+	second.stop()
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,8 +60,14 @@ func TestExampleProgram_SharesHubAndResumes(t *testing.T) {
 	}
 }
 
+// printingProcess is a running program that prints events.
+type printingProcess struct {
+	stop func() // sends SIGTERM, and requires a clean exit
+	kill func()
+}
+
 // runExample starts the program, and records its output as events handled by name.
-func (s *hubTest) runExample(program, name string) (stop func()) {
+func (s *hubTest) runExample(program, name string) printingProcess {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*awaitTimeout)
 	s.t.Cleanup(cancel)
@@ -86,16 +92,21 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 			s.recordHandled(partition, handledEvent{name, sequence}, false)
 		}
 	})
-	stop = sync.OnceFunc(func() {
-		// This fails if the process has already exited.
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		reading.Wait()
-		if err := cmd.Wait(); err != nil {
-			s.t.Errorf("%s ended with %v: %s", name, err, stderr)
-		}
-	})
-	s.t.Cleanup(stop)
-	return stop
+
+	var ended sync.Once
+	end := func(signal syscall.Signal) {
+		ended.Do(func() {
+			// This fails if the process has already exited.
+			_ = cmd.Process.Signal(signal)
+			reading.Wait()
+			if err := cmd.Wait(); err != nil && signal != syscall.SIGKILL {
+				s.t.Errorf("%s ended with %v: %s", name, err, stderr)
+			}
+		})
+	}
+	s.t.Cleanup(func() { end(syscall.SIGTERM) })
+
+	return printingProcess{stop: func() { end(syscall.SIGTERM) }, kill: func() { end(syscall.SIGKILL) }}
 }
 
 var (
@@ -149,7 +160,7 @@ func numbersBelow(n int) []int64 {
 	return numbers
 }
 
-// The first diff in docs/migration.md turns a program that compiles into the example program.
+// The first diff in docs/go/replace-processor.md turns a program that compiles into the example program.
 func TestExampleProgram_MatchesMigrationDiff(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -159,7 +170,7 @@ func TestExampleProgram_MatchesMigrationDiff(t *testing.T) {
 		require.NoError(t, err)
 		return string(text)
 	}
-	page := read("docs/migration.md")
+	page := read("docs/go/replace-processor.md")
 	_, block, found := strings.Cut(page, "\n```diff\n")
 	require.True(t, found)
 	block, _, found = strings.Cut(block, "\n```\n")

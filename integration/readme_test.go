@@ -22,18 +22,30 @@ import (
 // shellExample matches a shell example in a Markdown page.
 var shellExample = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
 
-// Every shell example in the README does what the README says, as pasted.
+// Every shell example in the README, and in the guides that need only Go, does what its page says, as pasted.
 func TestReadmeCommands(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../README.md")
-	require.NoError(t, err)
+
+	var pages strings.Builder
+	for _, name := range []string{
+		"README.md", "docs/checkpoint-store.md", "docs/go/balancer.md", "docs/go/consumer.md", "docs/go/locks.md",
+		"docs/workers/README.md",
+	} {
+		page, err := os.ReadFile("../" + name)
+		require.NoError(t, err)
+		pages.Write(page)
+	}
+
 	want := map[string][]string{ // output, by a word of the example
 		"demo":               {"alice"},
 		"./examples/fencing": {"events 0 to 9", "bob takes over from alice", "events 10 to 19", "alice is fenced: true"},
+		"./examples/tenants": {"acme page 1", "umbrella page 1"},
+		"./examples/service": {`{"partition":"0","n":0}`, `{"partition":"5","n":0}`},
+		"./examples/lock":    {"label 2"},
 		"demo/count":         {"0 | I am at 2", "3 | I am at 2"},
 		"invoices/2026-05":   {"invoices of eu", "invoices of us", "invoices of asia"},
 	}
-	for _, block := range shellExample.FindAllStringSubmatch(string(page), -1) {
+	for _, block := range shellExample.FindAllStringSubmatch(pages.String(), -1) {
 		script := block[1]
 		if script == "go test ./...\n" {
 			ci, err := os.ReadFile("../.ci/steps")
@@ -55,11 +67,11 @@ func TestReadmeCommands(t *testing.T) {
 			runShell(t, script, texts)
 		})
 	}
-	require.Empty(t, want, "the README no longer has these examples")
+	require.Empty(t, want, "the pages no longer have these examples")
 }
 
-// importLibraries runs a script in a new module beside the repository, and checks that the README's program then finds
-// all of its packages.
+// importLibraries runs a script in a new module beside the repository, and checks that the README's programs then find
+// all of their packages.
 func importLibraries(t *testing.T, script string) {
 	t.Helper()
 	skipIfShort(t)
@@ -70,7 +82,7 @@ func importLibraries(t *testing.T, script string) {
 	require.NoError(t, os.Symlink(root, filepath.Join(projects, "tenure")))
 
 	const before = "mkdir orders; cd orders; go mod init example.com/orders\n"
-	const after = "cp ../tenure/examples/fencing/main.go .; go mod tidy; go list -deps"
+	const after = "cp -R ../tenure/examples/processor ../tenure/examples/tenants .; go mod tidy; go list -deps ./..."
 	shell := testkit.CommandContext(t.Context(), "sh", "-ec", before+script+after)
 	shell.Dir = projects
 
@@ -90,6 +102,7 @@ func runShell(t *testing.T, script string, texts []string) {
 		address := etcdtest.FreeAddress(t)
 		script = before + "tenure dev --listen " + address + " &\nexport TENURE_ENDPOINTS=" + address + after
 	}
+	script = strings.ReplaceAll(script, "localhost:9090", "localhost:0")
 
 	// If the test binary is killed, the kernel kills only the shell. So another shell in the same process group kills
 	// the script's other processes when this pipe closes.

@@ -29,7 +29,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
 
-// These tests run the commands that "Rename a group" in docs/operations.md prints.
+// These tests run the commands that docs/operations/rename-group.md prints.
 
 const (
 	firstName = "ns.example.com/orders/billing"
@@ -80,7 +80,7 @@ func TestRename_RecoversFromDeployWithAlias(t *testing.T) {
 	r.startAt = consumer.StartAtLatest
 	deployed, stop := r.start(aliasName, 20)
 	isRefusal := func(entry observer.LoggedEntry) bool {
-		return strings.Contains(fmt.Sprint(entry.ContextMap()["error"]), "Rename a group")
+		return strings.Contains(fmt.Sprint(entry.ContextMap()["error"]), "rename-group.md")
 	}
 
 	r.await("the partition is refused", func() bool { return r.logs.Filter(isRefusal).Len() > 0 })
@@ -227,7 +227,7 @@ func newRenaming(t *testing.T) *renaming {
 	r.pool.SetMaxIdleConns(4)
 	r.shell(`psql "$DATABASE_URL" --command "create table effects (event bigint)"`)
 
-	r.commands = documentedCommands(t, "operations.md", "Rename a group")
+	r.commands = documentedCommands(t, "operations/rename-group.md", "The steps")
 	require.Len(t, r.commands, 3)
 
 	return r

@@ -129,7 +129,7 @@ func TestRestore_DisarmsAlarmsAndReusesNoRevision(t *testing.T) {
 	}
 }
 
-// restoreProcedure runs the commands of "etcd was lost and restored" in docs/etcd.md, as they are printed there.
+// restoreProcedure runs the commands of docs/runbooks/etcd-lost.md, as they are printed there.
 type restoreProcedure struct {
 	t        *testing.T
 	etcd     *etcdtest.Processes // with one node
@@ -149,7 +149,7 @@ func readRestoreProcedure(t *testing.T, etcd *etcdtest.Processes) *restoreProced
 		p.tools = filepath.Dir(tool)
 	}
 
-	p.steps = documentedCommands(t, "etcd.md", "etcd was lost and restored")
+	p.steps = documentedCommands(t, "runbooks/etcd-lost.md", "The steps")
 	require.Len(t, p.steps, 4)
 
 	return p

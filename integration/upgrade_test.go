@@ -16,8 +16,8 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// The three etcd nodes are upgraded one at a time, from 3.5 to 3.6 and then to 3.7, as docs/etcd.md describes. A
-// group writes checkpoints throughout. No event is lost or repeated.
+// The three etcd nodes are upgraded one at a time, from 3.5 to 3.6 and then to 3.7, as docs/etcd/maintenance.md
+// describes. A group writes checkpoints throughout. No event is lost or repeated.
 func TestGroup_SurvivesRollingEtcdUpgrade(t *testing.T) {
 	t.Parallel()
 	etcd35, etcd36, etcd37 := etcdBinary(t, "etcd35"), etcdBinary(t, "etcd36"), memberBinary(t)

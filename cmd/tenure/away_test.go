@@ -37,7 +37,8 @@ func TestTop_ReportsUnreachableEtcd(t *testing.T) {
 	top.shows("8 partitions, 4 owned")
 }
 
-// SIGTERM stops every command while etcd is silent or down, within the termination grace period in deploy/README.md.
+// SIGTERM stops every command while etcd is silent or down, within the termination grace period in
+// docs/operations/fleet-settings.md.
 func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()

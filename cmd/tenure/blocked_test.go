@@ -48,7 +48,7 @@ func startUnread(t *testing.T, f *fleet, args ...string) (process *exec.Cmd, end
 	return process, ended
 }
 
-// requireEnd requires that a command exits within the time that deploy/README.md allows.
+// requireEnd requires that a command exits within the time that docs/operations/fleet-settings.md allows.
 func requireEnd(t *testing.T, f *fleet, drainTimeout time.Duration, ended chan error) error {
 	t.Helper()
 	select {

@@ -73,8 +73,8 @@ func TestCheckpointImport_KeepsLedgerSummary(t *testing.T) {
 	require.NotContains(t, other, "ledger")
 }
 
-// An event hub's group is imported into an empty etcd under its short name, as docs/etcd.md describes. Its
-// consumers use the full name, which comes from the file.
+// An event hub's group is imported into an empty etcd under its short name, as docs/etcd/maintenance.md describes.
+// Its consumers use the full name, which comes from the file.
 func TestCheckpointImport_ResolvesShortGroupName(t *testing.T) {
 	t.Parallel()
 	from, to := see(t), see(t)
@@ -144,7 +144,7 @@ func TestCheckpointImport_RefusesToDropLedgerSummary(t *testing.T) {
 
 	// The summary is in the file, or in the checkpoint that would be replaced.
 	for _, args := range []string{"orders/plain " + once, "orders/once " + plain} {
-		s.operate("checkpoint import --any-group --force "+args).require(t, exitUsage, "Rename a group", "--ignore-ledger")
+		s.operate("checkpoint import --any-group --force "+args).require(t, exitUsage, "rename-group.md", "--ignore-ledger")
 		s.operate("checkpoint import --any-group --ignore-ledger "+args).require(t, 0)
 	}
 

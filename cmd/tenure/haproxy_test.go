@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
-// These tests run Debian's HAProxy with the configuration in docs/etcd.md.
+// These tests run Debian's HAProxy with the configuration in docs/etcd/proxies.md.
 
 func TestHAProxy_HidesHungFollower(t *testing.T) {
 	t.Parallel()
@@ -95,7 +95,7 @@ func TestHAProxy_NewMemberWaitsForProxyAndEtcd(t *testing.T) {
 func inBothModes(t *testing.T, test func(*fleet, *etcdtest.Processes, *haproxy)) {
 	t.Helper()
 
-	page, err := os.ReadFile("../../docs/etcd.md")
+	page, err := os.ReadFile("../../docs/etcd/proxies.md")
 	require.NoError(t, err)
 
 	_, documented, found := strings.Cut(string(page), "```haproxy\n")

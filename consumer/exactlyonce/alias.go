@@ -29,7 +29,7 @@ func (db *Database[Tx]) aliasError(key recordKey, alias string) error {
 		db.stream, literal(key.group), literal(alias), literal(key.generation))
 
 	return fmt.Errorf("the database has this stream under the name %s, so its events could be applied twice. "+
-		"If it is the same stream, follow \"Rename a group\" in docs/operations.md. "+
+		"If it is the same stream, follow docs/operations/rename-group.md. "+
 		"If it is another one, create its empty records: %s", alias, create)
 }
 

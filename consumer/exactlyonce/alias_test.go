@@ -22,7 +22,7 @@ func TestAlias_IsRefusedUntilItsRecordsAreCreated(t *testing.T) {
 		require.Error(t, a.resumeAs("us/orders/billing", "0", "g'1"))
 		err := a.resumeAs("us/orders/billing", "0", "g'1")
 		require.ErrorContains(t, err, "under the name eu/orders/billing")
-		require.ErrorContains(t, err, "Rename a group")
+		require.ErrorContains(t, err, "rename-group.md")
 
 		// The printed statement serves both partitions.
 		_, create, _ := strings.Cut(err.Error(), "create its empty records: ")

@@ -193,8 +193,8 @@ const otherVersion = "TN001"
 func (db *Database[Tx]) findTables(ctx context.Context) error {
 	switch err := db.driver.exec(ctx, Schema); {
 	case codeOf(err) == otherVersion:
-		return fmt.Errorf("%w: run the release that has created them, or see \"The version of the tables\" in "+
-			"docs/exactly-once.md", err)
+		return fmt.Errorf("%w: run the release that has created them, or see "+
+			"docs/exactly-once.md#the-version-of-the-tables", err)
 	case err != nil:
 		return fmt.Errorf("create the tables of the record (if this user cannot, execute exactlyonce.Schema as one who "+
 			"can, and grant select, insert, update, delete on them): %w", err)

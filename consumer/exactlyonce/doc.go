@@ -52,7 +52,7 @@
 // [tenure.Permanent], [tenure.Transient] and [tenure.RetryAfter] override this, unless the transaction's own connection
 // is lost or unusable. They do apply if the connection was closed by StallLimit, or by a deadline that the function has
 // set for a statement, provided that the function's error wraps the statement's. A requested delay always applies.
-// docs/exactly-once.md lists the SQLSTATEs.
+// docs/exactly-once/errors.md lists the SQLSTATEs.
 //
 // # Restores and resets
 //
@@ -62,8 +62,9 @@
 //
 //	pg_restore --clean --if-exists --single-transaction --dbname="$DATABASE_URL" backup.dump
 //
-// Events that the database has recorded are deduplicated, even after "tenure checkpoint reset". docs/exactly-once.md
-// lists what happens after each kind of restore, and how to apply events again.
+// Events that the database has recorded are deduplicated, even after "tenure checkpoint reset".
+// docs/runbooks/database-restored.md lists what happens after each kind of restore, and docs/operations/replay.md shows
+// how to apply events again.
 //
 // # Takeovers
 //

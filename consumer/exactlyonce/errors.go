@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// cause is the class of an error. All but byFunction are transient. docs/exactly-once.md has the table for users.
+// cause is the class of an error. All but byFunction are transient. docs/exactly-once/errors.md has the table.
 type cause int
 
 const (

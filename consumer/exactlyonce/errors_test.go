@@ -173,7 +173,7 @@ func TestErrors_RejectedFirstQueryCounts(t *testing.T) {
 	}
 }
 
-// Errors are classified as the table in docs/exactly-once.md says, even if the function has wrapped them.
+// Errors are classified as the table in docs/exactly-once/errors.md says, even if the function has wrapped them.
 func TestErrors_ClassDependsOnlyOnError(t *testing.T) {
 	t.Parallel()
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}

@@ -27,7 +27,7 @@ import (
 //
 // The group and the partition identify the record in the database. So groups that share its tables need different
 // names, even if they use different etcd clusters or prefixes. To change a group's name, or the host name of its event
-// hub, follow "Rename a group" in docs/operations.md. A partition without a record keeps failing while the database has
+// hub, follow docs/operations/rename-group.md. A partition without a record keeps failing while the database has
 // its generation under a name that differs only in the namespace.
 //
 // Events need increasing sequence numbers. Gaps are fine, but the missing numbers are recorded as applied, so an event

@@ -52,8 +52,8 @@ fleet:
   #   args: [serve]
   #   program: [java, -jar, /app/billing.jar]
   # For a new group, add --start=latest or --start=earliest. It overrides the program's own start, so give the same one.
-  # For a Go program, set image and command, and its own arguments or []: see docs/go.md. The chart adds no arguments. It
-  # passes its settings in TENURE_* variables, and expects /healthz, /readyz and /metrics on port 9090.
+  # For a Go program, set image and command, and its own arguments or []: see docs/go/deploy.md. The chart adds no arguments.
+  # It passes its settings in TENURE_* variables, and expects /healthz, /readyz and /metrics on port 9090.
   args:
     - consume
     - --source=eventhubs
@@ -134,7 +134,7 @@ monitor:
   enabled: true
   # Overrides for the etcd values above. If the fleet authenticates to etcd, the monitor needs separate credentials,
   # because it is exposed to everyone who can reach the page. Read permission is enough: {tlsSecret: monitor-etcd-tls}
-  # with client certificates, or {user: monitor, passwordSecret: monitor-login}. docs/etcd.md#access-control
+  # with client certificates, or {user: monitor, passwordSecret: monitor-login}. docs/etcd/access-control.md
   # shows how to create such a user.
   etcd: {}
   # A Secret in which each key contains a connection string with the Listen permission. Without it, the lag is unknown.
@@ -187,7 +187,7 @@ monitor:
 
 # Who may connect to the pods, as lists of NetworkPolicyPeer. The monitor serves the page, the metrics and KEDA on one
 # port, so each of these clients can read all three. If all lists are empty, only port-forward and kubelet probes can
-# connect. For egress, see "Your cluster" in deploy/README.md.
+# connect. For egress, see deploy/README.md#your-cluster.
 networkPolicy:
   enabled: false
   # Clients of the monitor's page, for example the ingress controller.

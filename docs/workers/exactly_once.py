@@ -5,7 +5,7 @@
     DATABASE_URL=… EVENTS=/var/events tenure run --dev --group orders/billing --partition-ids a,b,c -- exactly_once.py
 
 The worker resumes from the position in the database, not from the checkpoint, so it reinserts the missing lines after
-a restore from a backup. docs/exactly-once.md describes the limitations.
+a restore from a backup. docs/exactly-once.md#other-languages describes the limitations.
 """
 
 import json

@@ -5,8 +5,8 @@
 //	defer store.Close(ctx)
 //	processor, err := azeventhubs.NewProcessor(consumerClient, sdkadapter.New(store), nil)
 //
-// Each Processor needs its own store. In the repository, docs/checkpoint-store.md lists the differences from the SDK's
-// BlobStore.
+// Each Processor needs its own store. In the repository, examples/processor is a complete program, docs/go/processor.md
+// explains it, and docs/checkpoint-store.md lists the differences from the SDK's BlobStore.
 //
 // # How the Processor uses the store
 //

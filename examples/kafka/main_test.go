@@ -300,7 +300,7 @@ func playEditedCheckpoint(t *testing.T, broker *kafkatest.Broker) {
 	p.requireExactlyOnce()
 }
 
-// The steps are those of docs/operations.md.
+// The steps are those of docs/runbooks/growing-lag.md.
 func playGiveUpBacklog(t *testing.T, broker *kafkatest.Broker) {
 	p := newPlay(t, broker, 1)
 	p.produce(10)

@@ -1,6 +1,6 @@
 // Command service is a production-ready consumer: it is configured by environment variables, serves probes and metrics,
-// and drains on SIGTERM. Copy this directory, and replace fetch, check and handle. docs/go.md shows how to deploy
-// it to Kubernetes. Its stream is simulated, so it needs only etcd:
+// and drains on SIGTERM. Copy this directory, and replace fetch, check and handle. docs/go/deploy.md shows how to
+// deploy it to Kubernetes. Its stream is simulated, so it needs only etcd:
 //
 //	tenure dev &
 //	TENURE_METRICS_ADDR=localhost:9090 go run ./examples/service

@@ -167,7 +167,7 @@ func TestCluster(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(deploy, "README.md"))
 	require.NoError(t, err)
 	_, chapters, _ := strings.Cut(string(text), "\n## An etcd for Tenure\n")
-	chapters, _, _ = strings.Cut(chapters, "\n## The manifests\n")
+	chapters, _, _ = strings.Cut(chapters, "\n## Your cluster\n")
 	blocks := regexp.MustCompile("(?s)```(sh|yaml)\n(.*?)```").FindAllStringSubmatch(chapters, -1)
 	for _, block := range blocks {
 		if block[1] == "yaml" {

@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// rollOutService installs examples/service as docs/go.md says, and replaces its pods.
+// rollOutService installs examples/service as docs/go/deploy.md says, and replaces its pods.
 func rollOutService(c *cluster) {
 	const fleet, partitions = "deployment/orders-fleet", 6
-	page, err := os.ReadFile("../../docs/go.md")
+	page, err := os.ReadFile("../../docs/go/deploy.md")
 	require.NoError(c, err)
 	install := regexp.MustCompile("(?s)```sh\n(helm install .*?)```").FindSubmatch(page)
 	require.NotNil(c, install)

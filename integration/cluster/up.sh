@@ -12,7 +12,7 @@
 # localhost:5000 serves the image tenure:0.1.0 to the user "cluster" with the password "secret".
 set -euo pipefail
 source "$(dirname "$0")/../node.sh"
-newest=1.37.2 # of Kubernetes, also in deploy/README.md
+newest=1.37.2 # of Kubernetes, also in docs/testing.md
 repository=$(cd "$(dirname "$0")/../.." && pwd)
 folder=${CLUSTER_DIR:-$repository/bin/cluster} # binaries and images
 state=$folder/state                            # and logs of the latest cluster

@@ -119,12 +119,9 @@ func TestAuth_IsolatesFleets(t *testing.T) {
 	tool, tenure := program(t, "deploy/etcdctl", ".", "go.etcd.io/etcd/etcdctl/v3"), build(t)
 
 	var documented [][]string
-	text, err := os.ReadFile("../../docs/etcd.md")
+	text, err := os.ReadFile("../../docs/etcd/access-control.md")
 	require.NoError(t, err)
-	_, section, found := strings.Cut(string(text), "\n## Access control\n")
-	require.True(t, found)
-	section, _, _ = strings.Cut(section, "\n## ")
-	for line := range strings.Lines(section) {
+	for line := range strings.Lines(string(text)) {
 		if arguments, ok := strings.CutPrefix(line, "etcdctl "); ok {
 			documented = append(documented, strings.Fields(arguments))
 		}

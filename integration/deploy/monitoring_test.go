@@ -274,14 +274,14 @@ func TestMetrics_MatchDashboardAlertsAndDocs(t *testing.T) {
 		}
 	}
 
-	const docs = "https://github.com/tenure-go/tenure/blob/main/docs/"
+	const runbooks = "https://github.com/tenure-go/tenure/blob/main/docs/runbooks/"
 	for _, rule := range rules {
-		page, anchor, _ := strings.Cut(rule.Annotations["runbook_url"], "#")
-		require.Contains(t, []string{docs + "operations.md", docs + "etcd.md"}, page, rule.Alert)
+		page, found := strings.CutPrefix(rule.Annotations["runbook_url"], runbooks)
+		require.True(t, found, rule.Alert)
 
-		runbook, err := os.ReadFile("../../docs/" + strings.TrimPrefix(page, docs))
+		runbook, err := os.ReadFile("../../docs/runbooks/" + page)
 		require.NoError(t, err)
-		require.Regexp(t, "(?mi)^## "+strings.ReplaceAll(anchor, "-", " ")+`\??$`, string(runbook), rule.Alert)
+		require.Contains(t, string(runbook), "`"+rule.Alert+"`")
 	}
 
 	text, err = os.ReadFile("../../docs/reference.md")

@@ -38,6 +38,6 @@
 //	{"kind": "ready"}                                     the process will connect when it receives SIGUSR1
 //	{"kind": "stopped"}                                   the processor has stopped, and is about to start again
 //
-// The programs for Spring and Camel differ: they follow the recipes in docs/blob-gateway.md, and ignore START, INTERVAL
+// The programs for Spring and Camel differ: they follow the recipes in docs/blob-gateway, and ignore START, INTERVAL
 // and EXPIRATION. Spring also ignores HOLD.
 package gateway

@@ -28,7 +28,7 @@ func TestJavaScript_FailingHandlerStopsAfterMove(t *testing.T) {
 	})
 }
 
-// The warning in docs/blob-gateway.md is still true: a handler that catches the error steals the link back.
+// The warning in docs/blob-gateway/clients.md is still true: a handler that catches the error steals the link back.
 func TestJavaScript_CaughtErrorStealsLinkBack(t *testing.T) {
 	t.Parallel()
 	f, _, moved := moveDuringHandler(t, javascriptUsage("catch-rejection"))
@@ -36,7 +36,8 @@ func TestJavaScript_CaughtErrorStealsLinkBack(t *testing.T) {
 	require.Eventually(t, func() bool { return f.hub.Stats()[moved].Steals > 1 }, awaitTimeout, pollInterval)
 }
 
-// The warning in docs/blob-gateway.md is still true: an error with "retryable: true" loses its batch on both stores.
+// The warning in docs/blob-gateway/clients.md is still true: an error with "retryable: true" loses its batch on both
+// stores.
 func TestJavaScript_RetryableErrorSkipsBatch(t *testing.T) {
 	t.Parallel()
 
@@ -48,7 +49,8 @@ func TestJavaScript_RetryableErrorSkipsBatch(t *testing.T) {
 	})
 }
 
-// The advice in docs/blob-gateway.md works: if the same error is wrapped, the client resumes from the checkpoint.
+// The advice in docs/blob-gateway/clients.md works: if the same error is wrapped, the client resumes from the
+// checkpoint.
 func TestJavaScript_WrappedErrorLosesNothing(t *testing.T) {
 	t.Parallel()
 

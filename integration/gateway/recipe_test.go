@@ -20,22 +20,18 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// recipe is a product's section of docs/blob-gateway.md, with the continued lines of its commands joined.
+// recipe is a product's page in docs/blob-gateway, with the continued lines of its commands joined.
 type recipe struct {
 	t    *testing.T
 	text string
 }
 
-func readRecipe(t *testing.T, heading string) recipe {
+func readRecipe(t *testing.T, name string) recipe {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/blob-gateway.md")
+	page, err := os.ReadFile("../../docs/blob-gateway/" + name)
 	require.NoError(t, err)
 
-	_, rest, found := strings.Cut(string(page), "\n### "+heading+"\n")
-	require.True(t, found, "the page has no section %s", heading)
-	section, _, _ := strings.Cut(rest, "\n##")
-
-	return recipe{t: t, text: strings.ReplaceAll(section, "\\\n", "")}
+	return recipe{t: t, text: strings.ReplaceAll(string(page), "\\\n", "")}
 }
 
 // find returns what an expression captures at its first match.

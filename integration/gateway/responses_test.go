@@ -44,7 +44,7 @@ var (
 	// Authentication: this is the code that Azure documents for a wrong signature.
 	wrongSignature = difference{"403 AuthorizationFailure", "403 AuthenticationFailed"}
 
-	// The rest are the exceptions in docs/blob-gateway.md. Containers are not stored.
+	// The rest are the exceptions in docs/blob-gateway/guarantees.md. Containers are not stored.
 	containerAlwaysExists = difference{"404 ContainerNotFound", "200"}
 	containerIsAlwaysNew  = difference{"409 ContainerAlreadyExists", "201"}
 	containerIsUnlisted   = difference{azurite: "Containers/Container"}

@@ -366,7 +366,7 @@ func (c *Connection) requestStatus(ctx context.Context, endpoints []string) <-ch
 			case status.Header.GetClusterId() == 0:
 				err = c.settings.problem(tenure.ErrUnsupported,
 					endpoint+" is kine (k3s) and not etcd: it lacks the transactions and leases that Tenure needs",
-					"Use the endpoints of a real etcd. docs/etcd.md lists the supported ones.")
+					"Use the endpoints of a real etcd. docs/etcd.md#endpoints lists the supported kinds.")
 			case status.IsLearner:
 				err = c.settings.problem(tenure.ErrUnsupported, endpoint+" is a learner, and a learner serves no requests",
 					"List voting etcd nodes in --endpoints (see etcdctl member list), or promote this one: "+

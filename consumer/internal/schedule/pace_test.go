@@ -8,7 +8,7 @@ import (
 )
 
 // pace checks the rules about the pace of retries for one owner of [TestScheduler_RandomHistories]. It sees only the
-// calls and their results. The figures are those of "Failures" in docs/go.md, not the scheduler's constants.
+// calls and their results. The figures are those of docs/go/failures.md, not the scheduler's constants.
 type pace struct {
 	history *history
 	config  Config

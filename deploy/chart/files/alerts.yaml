@@ -16,7 +16,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/stuck-partition.md
           summary: "{{ $value }} partitions of {{ $labels.group }} are stuck"
           description: >-
             Their events are not being handled. The monitor's page names them, and tenure doctor the likely cause. If you
@@ -35,7 +35,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/stuck-partition.md
           summary: "A partition of {{ $labels.group }} has events, but makes no progress"
           description: Its handler hangs, or keeps failing. Run tenure partition list.
       - alert: TenureEventsExpire
@@ -50,7 +50,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#events-expire
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/events-expire.md
           summary: "{{ $labels.group }} keeps losing events"
           description: Its stream deletes them before they are handled. Raise the retention, then fix or add consumers.
       - alert: TenureFleetCutOff
@@ -62,7 +62,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "No member of {{ $labels.group }} has a lease"
           description: They handle no events until they reach etcd again. Run tenure doctor.
       - alert: TenureMonitorBlind
@@ -72,7 +72,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "{{ $labels.instance }} cannot reach etcd, or etcd rejects writes"
           description: Fleets may have stopped, and the monitor's other alerts are unreliable. Run tenure doctor.
       - alert: TenureMonitorGone
@@ -86,7 +86,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#the-monitor-is-in-trouble
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/monitor-in-trouble.md
           summary: The monitor has stopped reporting, or keeps restarting
           description: A fleet that dies now raises no alert. Check the monitor's pod, which may be waiting for etcd.
       - alert: TenureEtcdFillsUp
@@ -98,7 +98,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/etcd.md#compact-etcd
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/etcd-fills-up.md
           summary: "etcd will reach its quota in {{ $value | humanizeDuration }}"
           description: It will then reject writes from all clients. Compact it now, and run tenure doctor.
   # All other alerts are warnings about causes. These use the metrics of the members.
@@ -111,7 +111,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "{{ $labels.instance }} is not ready in {{ $labels.group }}"
           description: >-
             It has not joined the group, has no trusted lease, or its check or its handlers have not succeeded since it
@@ -123,7 +123,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-broken-machine
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/broken-machine.md
           summary: "The check of {{ $labels.instance }} keeps failing in {{ $labels.group }}"
           description: >-
             If at least half of the members are healthy, it gets no further partitions, and may have lost its own.
@@ -133,7 +133,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "{{ $labels.instance }} has lost its lease: {{ $labels.reason }}"
           description: Its handlers were stopped, and restarted from their checkpoints on this or another member.
       - alert: TenureRenewalsFail
@@ -142,7 +142,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "{{ $labels.instance }} often fails to renew its lease"
           description: If no renewal succeeds before the lease expires, its handlers stop. Run tenure doctor to check etcd.
       - alert: TenureLagGrows
@@ -156,7 +156,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-partition-falls-behind
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/growing-lag.md
           summary: "The lag of partition {{ $labels.partition }} of {{ $labels.group }} is growing"
           description: More events arrive than its owner can handle.
       - alert: TenureEventsMissed
@@ -168,7 +168,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#missed-events
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/missed-events.md
           summary: "Events of {{ $labels.group }} were never handled: {{ $labels.reason }}"
           description: >-
             expired: the stream dropped them first, and the members' logs have their numbers. skipped: they kept failing,
@@ -178,7 +178,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-bad-deploy
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/bad-deploy.md
           summary: "Handlers are failing on {{ $labels.instance }}: {{ $labels.reason }}"
           description: They are retried, and their partitions stay with this member.
       - alert: TenureHandlersOverdue
@@ -187,7 +187,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/stuck-partition.md
           summary: "{{ $value }} handlers on {{ $labels.instance }} have not returned"
           description: >-
             Their contexts are canceled, and their partitions may have other owners. Restart the process, unless its
@@ -199,7 +199,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#rejected-checkpoints
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/rejected-checkpoints.md
           summary: "etcd has rejected checkpoints from {{ $labels.instance }}: {{ $labels.outcome }}"
           description: >-
             conflict: another program writes checkpoints of the group. ownership_lost: a handler continued after its member had
@@ -211,7 +211,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/etcd-rejects-writes.md
           summary: "Checkpoints of {{ $labels.group }} take {{ $value | humanizeDuration }}"
           description: Run tenure doctor to check etcd.
       - alert: TenureMembersComeAndGo
@@ -222,7 +222,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "The members of {{ $labels.group }} keep changing"
           description: Partitions move each time. Look for processes that restart, or for leases that are too short for the network.
   # These alerts use the metrics of tenure monitor, so they work even if a group has no members. Several monitors may
@@ -237,7 +237,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/etcd.md#compact-etcd
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/etcd-fills-up.md
           summary: "etcd is not compacting its history and will reach its quota in {{ $value | humanizeDuration }}"
           description: >-
             Start etcd with --auto-compaction-retention. If it is new and has this flag, the alert resolves after its first
@@ -248,7 +248,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#the-monitor-is-in-trouble
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/monitor-in-trouble.md
           summary: "The monitor cannot query the event hub of {{ $labels.group }}"
           description: >-
             It would miss a hung SDK client, and events that expire. Its log has the error, such as a key that was revoked.
@@ -258,7 +258,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "{{ $labels.group }} has no planner"
           description: >-
             Members keep their partitions, but partitions that become unowned are not assigned. The members' logs show
@@ -270,7 +270,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-broken-machine
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/broken-machine.md
           summary: "All partitions of {{ $labels.member }} in {{ $labels.group }} fail, while others work"
           description: >-
             tenure doctor lists the errors. If they point to its machine or its version, move the partitions with
@@ -285,7 +285,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-partition-falls-behind
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/growing-lag.md
           summary: "Partition {{ $labels.partition }} of {{ $labels.group }} is too busy for one member"
           description: >-
             More events arrive in this partition than one member should handle. More members do not help. Use more partitions,

@@ -118,7 +118,7 @@ func (c *Cluster) Explain(err error) error {
 	case errors.Is(err, tenure.ErrNoSpace), errors.Is(err, rpctypes.ErrNoSpace):
 		return NoSpace(c.revision)
 	case errors.Is(err, tenure.ErrUnsupported):
-		return problem.InEtcd(err.Error(), "docs/etcd.md lists the supported endpoints.")
+		return problem.InEtcd(err.Error(), "docs/etcd.md#endpoints lists the supported endpoints.")
 	case errors.Is(err, tenure.ErrNoLeader), errors.Is(err, tenure.ErrUnreachable):
 		return &problem.Error{
 			Kind: problem.Etcd,

@@ -208,7 +208,7 @@ func (e *examination) renewals(ctx context.Context) {
 		Logger:  zap.NewNop(), // the findings report the results
 	})
 	if errors.Is(err, tenure.ErrUnsupported) {
-		e.report(inspect.Problem, "renewals", err.Error(), "docs/etcd.md lists the endpoints that work.")
+		e.report(inspect.Problem, "renewals", err.Error(), "docs/etcd.md#endpoints lists the endpoints that work.")
 		return
 	}
 
@@ -292,7 +292,7 @@ func (e *examination) authentication(ctx context.Context) {
 	status, err := e.Client.AuthStatus(bounded)
 	isEnabled := errors.Is(err, rpctypes.ErrPermissionDenied) || (err == nil && status.Enabled)
 
-	const how = "Give each fleet its own user and prefix: docs/etcd.md, \"Access control\"."
+	const how = "Give each fleet its own user and prefix: see docs/etcd/access-control.md."
 	switch {
 	case isEnabled:
 		e.report(inspect.OK, "authentication", "is enabled", "")

@@ -50,7 +50,7 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 		f.Do = append(Say("Handlers stop when their leases expire, and resume when etcd is back."), runDoctor())
 	case e.ReadOnly && slices.ContainsFunc(all, lacksMembers):
 		f.What = "a group has no members, and this etcd user may only read. A fleet cannot run as the same user."
-		f.Do = Say("Give the fleet its own user: docs/etcd.md, \"Access control\".")
+		f.Do = Say("Give the fleet its own user: see docs/etcd/access-control.md.")
 	}
 
 	return f

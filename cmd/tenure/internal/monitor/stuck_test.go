@@ -94,7 +94,7 @@ func TestStuck_NotIfRetryWaitsBehindLongPart(t *testing.T) {
 	})
 }
 
-// This is one of the limits of the alerts in docs/operations.md.
+// This is one of the limits of the alerts in docs/limits.md#alerts.
 func TestStuck_IfOutageOfEtcdRestartsLongPart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, lagUnknown)

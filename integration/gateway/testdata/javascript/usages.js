@@ -70,7 +70,7 @@ const usages = {
   'wrap-errors'() {
     const handleAndCheckpoint = throttledOnce();
 
-    // This is the advice in docs/blob-gateway.md.
+    // This is the advice in docs/blob-gateway/clients.md.
     async function processEvents(events, context) {
       try {
         await handleAndCheckpoint(events, context);

@@ -50,7 +50,7 @@ reason has the value for --generation that confirms the position.
 
 Exactly-once handlers skip the events that they have already applied to Postgres. With --reapply,
 they apply all events after the position, even for a second time. They need no reset after a restore
-of the database. See docs/exactly-once.md.
+of the database. See docs/operations/replay.md#apply-events-again.
 ` + rewriteHelp
 
 // resetFlags are the flags of "tenure checkpoint reset".

@@ -247,7 +247,7 @@ func ledgerError(partitions []string) error {
 	return problem.Misuse(
 		"nothing was changed: partitions would lose track of their exactly-once ledger: "+inspect.Some(partitions, 8),
 		"Postgres records what was applied under the group's name, so work could be done twice, or stay lost after a "+
-			`restore. Follow "Rename a group" in docs/operations.md. To import them anyway, add --ignore-ledger.`)
+			"restore. Follow docs/operations/rename-group.md. To import them anyway, add --ignore-ledger.")
 }
 
 // explainRewrite adds advice to the error of a rewrite. onlyClients means that no member's ownership is in the way.

@@ -354,7 +354,7 @@ handwritten line that would drop an offset needs --source or --no-offset.
 
 If the file is an export of the same group, exactly-once handlers can still detect a restore of
 their Postgres database. Any other import acts like a reset, and needs --ignore-ledger for the
-checkpoints of such a handler. See "Rename a group" in docs/operations.md.
+checkpoints of such a handler. See docs/operations/rename-group.md.
 
 If FILE is the URL of an Azure Blob storage container, the command reads the checkpoints written by
 the Event Hubs clients for Go, .NET, Java, JavaScript and Python, and by current versions of Azure

@@ -126,7 +126,7 @@ const groupDeleteHelp = `Delete all records of a group: its checkpoints, partiti
 events. Members that join the group later start without checkpoints. Corrupt records and other keys
 under the group's prefix are kept, and the command lists them. Whatever exactly-once handlers have
 recorded in a database is also kept, so those events or parts are not applied again (see
-docs/exactly-once.md).
+docs/operations/replay.md#apply-events-again).
 
 The command refuses to delete a group that has members or SDK clients, or whose partitions are
 reserved for an absent member (--grace). An event hub's group must be named in full. --dry-run only
