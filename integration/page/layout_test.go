@@ -4,6 +4,7 @@ package page
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -66,4 +67,25 @@ func TestPage_LaysOutFleetOfPods(t *testing.T) {
 			return range.getBoundingClientRect().height < 30;
 		})`, width))
 	}
+}
+
+// The timeline names each partition of a group of 52, and shortens a name that would leave no room for the owners.
+func TestPage_LabelsTimelineOfTenants(t *testing.T) {
+	f, b, _, _ := start(t, 1)
+	b.Look(1280, 860, false)
+
+	// The labels are on a canvas, so the test records what the page draws.
+	b.Run(`window.drawn = new Set();
+		CanvasRenderingContext2D.prototype.fillText = (text) => drawn.add(text);`, nil)
+
+	ids := []string{"acme-" + strings.Repeat("holding-", 15) + "europe"}
+	for i := range 51 {
+		ids = append(ids, fmt.Sprintf("tenant-%02d", i))
+	}
+
+	newFakeGroup(t, f.client, "local/tenants/sync").put("control/partitions", map[string]any{"partitions": ids})
+	b.Run(`location.hash = "#/local/tenants/sync"`, nil)
+
+	b.Await(`drawn.size === 52 && drawn.has("tenant-50")`)
+	b.Await(`[...drawn].some((text) => /^acme-.*….*-europe$/.test(text))`)
 }

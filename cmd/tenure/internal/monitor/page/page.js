@@ -236,16 +236,26 @@ const drawLegend = (owners, states) => {
   }), ...(owners.length > most ? [make("li", {}, `and ${owners.length - most} more`)] : []),
   ...states.map((state) => make("li", {}, make("span", { class: `swatch ${state}` }), state)));
 };
+// The strip grows to keep room for the ids in columns of up to this many lines. Beyond that, only its tooltip has them.
+const labelledLines = 64;
+// shortened cuts the middle out of an id that is too wide, because ids often share their start or their end.
+const shortened = (g, id, room) => {
+  const letters = [...id];
+  let text = id;
+  for (let keep = Math.min(letters.length >> 1, 40); keep > 0 && g.measureText(text).width > room; keep--) {
+    text = `${letters.slice(0, keep).join("")}…${letters.slice(-keep).join("")}`;
+  }
+  return text;
+};
 const drawStrip = () => {
   const canvas = $("#strip canvas"), width = $("#strip").clientWidth, scale = devicePixelRatio || 1;
   const ids = [...partitions.rows.keys()].sort(natural);
   if (!width || !ids.length) return;
-  const columns = Math.max(1, Math.min(Math.floor(width / 240), Math.ceil(ids.length / 64)));
+  const columns = Math.max(1, Math.min(Math.floor(width / 240), Math.ceil(ids.length / labelledLines)));
   const lines = Math.ceil(ids.length / columns);
-  const line = Math.min(16, Math.floor(420 / lines) || 420 / lines); // In a large group, a line is thinner than a pixel.
+  const fitting = Math.min(16, Math.floor(420 / lines) || 420 / lines); // In a large group, a line is thinner than a pixel.
+  const hasLabels = lines <= labelledLines, line = hasLabels ? Math.max(12, fitting) : fitting;
   const gap = line > 4 ? 1 : 0, between = 16;
-  const longest = ids.reduce((n, id) => Math.max(n, id.length), 0);
-  const labels = line >= 12 ? Math.min(8 * longest + 10, width / columns / 4) : 0; // room for the ids
   const wide = (width - between * (columns - 1)) / columns;
   layout = { ids, columns, lines, line, wide, between };
   const height = lines * line;
@@ -259,6 +269,7 @@ const drawStrip = () => {
   g.clearRect(0, 0, width, height);
   g.font = "11px system-ui, sans-serif";
   g.textBaseline = "middle";
+  const labels = hasLabels ? Math.min(Math.max(...ids.map((id) => g.measureText(id).width)) + 10, 0.4 * wide) : 0; // room for the ids
   const to = now(), from = to - minutes * 60000, unowned = style.getPropertyValue("--unowned"), soft = style.getPropertyValue("--soft");
   const seen = new Set(), states = new Set(), failed = style.getPropertyValue("--failed");
   const fills = { failing: line > 4 ? stripes(g, style) : failed, failed, finished: style.getPropertyValue("--done") };
@@ -272,7 +283,7 @@ const drawStrip = () => {
     g.fillRect(x(span.since), topOf(i) + top, Math.max(1, x(end) - x(span.since)), thickness - top);
   }));
   g.fillStyle = soft;
-  if (labels) ids.forEach((id, i) => g.fillText(id, leftOf(i) - labels, topOf(i) + line / 2, labels - 6));
+  if (labels) ids.forEach((id, i) => g.fillText(shortened(g, id, labels - 6), leftOf(i) - labels, topOf(i) + line / 2));
   paint(past, 0, line - gap, ({ owner }, id, last) => {
     if (owner) seen.add(owner);
     else if (last && /finished|failed/.test(marks.get(id)?.at(-1)?.state)) return ""; // It has ended.
