@@ -87,3 +87,27 @@ func TestDev_PortServesOnlyGRPC(t *testing.T) {
 	require.NoError(t, err)
 	require.Zero(t, info.Mode().Perm()&0o077, "other users may connect")
 }
+
+// A command without endpoints does not guess its etcd, and names the flag that selects the etcd of "tenure dev".
+func TestDev_IsNamedByCommandWithoutEndpoints(t *testing.T) {
+	t.Parallel()
+
+	// A program has written a checkpoint through the port of "tenure dev".
+	address := etcdtest.FreeAddress(t)
+	folder := testkit.DevDir(t)
+	startDev(t, address, folder)
+
+	client := etcdtest.NewClient(t, []string{"http://" + address})
+	_, err := client.Put(t.Context(), "/tenure/v1/local/orders/billing/checkpoint/0", `{"sequence_number":1}`)
+	require.NoError(t, err)
+
+	// The user looks for its group without any flag.
+	environment := map[string]string{"TENURE_DEV_DIR": folder}
+	command(t, environment, "group", "list").
+		require(t, exitUsage, `Add --dev to use the development etcd, which "tenure dev" runs.`)
+
+	// The advice leads to the same etcd.
+	listed := command(t, environment, "group", "list", "--dev")
+	listed.require(t, exitOK)
+	require.Contains(t, listed.stdout, "local/orders/billing")
+}

@@ -54,8 +54,10 @@ func (s Settings) check() error {
 
 	switch {
 	case len(s.Endpoints) == 0:
-		return s.misuse("no etcd endpoints are given", "Name them with --endpoints, TENURE_ENDPOINTS or "+
-			"ETCDCTL_ENDPOINTS, or use --dev for a local development etcd.")
+		// Unlike package etcdenv, the command has no default. An operator's localhost:2379 may be a port-forward to
+		// production or the etcd of Kubernetes, and a forgotten --dev would then reset checkpoints or join a group there.
+		return s.misuse("no etcd endpoints are given", `Add --dev to use the development etcd, which "tenure dev" runs. `+
+			"For another etcd, set --endpoints, TENURE_ENDPOINTS or ETCDCTL_ENDPOINTS.")
 	case (s.Cert == "") != (s.Key == ""):
 		return s.misuse("--cert and --key go together", "Give both, or neither.")
 	case s.User != "" && !hasPassword:
