@@ -159,3 +159,32 @@ func TestGroupNames(t *testing.T) {
 	command(t, nil, "partition", "list", name, "--endpoints", "localhost:1").require(t, exitUsage, hint)
 	command(t, nil, "run", "--group", name, "--partitions", "1", "--", "true").require(t, exitUsage, hint)
 }
+
+// Words with which other tools show an overview lead to "tenure group list", on the same etcd.
+func TestCommands_SuggestGroupListForOverview(t *testing.T) {
+	t.Parallel()
+
+	for _, word := range []string{"status", "list", "ls", "ps", "get", "show", "describe", "info", "groups"} {
+		command(t, nil, word, "--dev").require(t, exitUsage, `there is no command "`+word+`"`, "  tenure group list --dev\n")
+	}
+}
+
+// Other tools' names for a command lead to that command, even if another command is spelled more like them.
+func TestCommands_SuggestSynonyms(t *testing.T) {
+	t.Parallel()
+
+	for typed, meant := range map[string]string{
+		"check":            "doctor",
+		"health":           "doctor",
+		"watch":            "top",
+		"lag":              "top",
+		"ui":               "monitor",
+		"dashboard":        "monitor",
+		"group status":     "show",
+		"member describe":  "show",
+		"partition status": "show",
+		"member ls":        "list",
+	} {
+		command(t, nil, strings.Fields(typed)...).require(t, exitUsage, "Did you mean "+meant+"?")
+	}
+}

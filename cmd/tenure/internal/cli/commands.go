@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
@@ -30,12 +31,20 @@ func RejectUnknownCommand(command *cobra.Command, args []string) error {
 	}
 
 	do := SeeHelp(command)
-	if meant := suggestions(command, args[0]); len(meant) > 0 {
+	if !command.HasParent() && asksForOverview(args[0]) {
+		do = inspect.ListGroups()
+	} else if meant := suggestions(command, args[0]); len(meant) > 0 {
 		do = advice.Text("Did you mean " + strings.Join(meant, " or ") + "?")
 	}
 
 	_, name, _ := strings.Cut(command.CommandPath()+" "+args[0], " ")
 	return problem.MisuseWith(fmt.Sprintf("there is no command %q", name), do)
+}
+
+// asksForOverview reports whether other tools use a word for what "tenure group list" does. SuggestFor cannot express
+// that, because it only applies among the subcommands of one parent.
+func asksForOverview(word string) bool {
+	return slices.Contains([]string{"status", "list", "ls", "ps", "get", "show", "describe", "info", "groups"}, word)
 }
 
 // SeeHelp returns the advice to read a command's help text.

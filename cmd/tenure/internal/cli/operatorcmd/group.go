@@ -73,7 +73,8 @@ func showGroups(ctx context.Context, a *cli.App, store *groups.Store, f *outputF
 
 func groupShowCommand(a *cli.App) *cobra.Command {
 	command := viewCommand(a, &outputFlags{}, &cobra.Command{
-		Use: "show", Short: "Show a group: its problems, members, cordons, drains, pins and pauses",
+		Use: "show", SuggestFor: []string{"status", "describe", "get"},
+		Short:   "Show a group: its problems, members, cordons, drains, pins and pauses",
 		Example: "  tenure group show orders/billing",
 	}, (*view).group)
 

@@ -45,7 +45,8 @@ func memberListCommand(a *cli.App) *cobra.Command {
 
 func memberShowCommand(a *cli.App) *cobra.Command {
 	command := viewCommand(a, &outputFlags{}, &cobra.Command{
-		Use: "show", Short: "Show a member and its partitions",
+		Use: "show", SuggestFor: []string{"status", "describe", "get"},
+		Short:   "Show a member and its partitions",
 		Example: "  tenure member show orders/billing pod-1",
 	}, (*view).member)
 

@@ -63,7 +63,8 @@ type monitorFlags struct {
 func Monitor(a *cli.App) *cobra.Command {
 	var f monitorFlags
 	command := &cobra.Command{
-		Use: "monitor", Short: "Serve a web page, metrics and autoscaling data for all groups", Long: monitorHelp,
+		Use: "monitor", SuggestFor: []string{"ui", "dashboard"},
+		Short: "Serve a web page, metrics and autoscaling data for all groups", Long: monitorHelp,
 		Example: monitorExamples,
 
 		PersistentPreRunE: a.StartAs(cli.Startup{Serves: true}),

@@ -94,7 +94,8 @@ func (v *view) partitions(source *consume.Flags) error {
 
 func partitionShowCommand(a *cli.App) *cobra.Command {
 	command := viewCommand(a, &outputFlags{}, &cobra.Command{
-		Use: "show", Short: "Show a partition and its former owners",
+		Use: "show", SuggestFor: []string{"status", "describe", "get"},
+		Short: "Show a partition and its former owners",
 		Long: `Show a partition: its owner, its checkpoint, its pin or pause, and its former owners since etcd's
 last compaction.`,
 		Example: "  tenure partition show orders/billing 7",

@@ -46,7 +46,8 @@ stream reports one. With --source, the command asks the stream itself, every ten
 func Top(a *cli.App) *cobra.Command {
 	var source consume.Flags
 	command := &cobra.Command{
-		Use: "top", Short: "Watch a group live: owners, rates, shares and changes", Long: topHelp,
+		Use: "top", SuggestFor: []string{"watch", "lag"},
+		Short: "Watch a group live: owners, rates, shares and changes", Long: topHelp,
 		Example: "  tenure top --endpoints localhost:2379\n  tenure top orders/billing",
 		RunE: func(command *cobra.Command, args []string) error {
 			return runTop(command.Context(), a, &source, args)
