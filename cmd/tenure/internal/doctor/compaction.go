@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -63,6 +64,8 @@ func (e *examination) compaction(ctx context.Context) {
 }
 
 func judgeCompaction(f cluster.Forecast) inspect.Finding {
+	const atQuota = "At the quota, etcd rejects the writes of all programs."
+
 	// etcd keeps up to twice its retention. Recommend an hour only if two hours of writes fit in half of the quota.
 	retention := "1h"
 	if f.Quota > 0 && f.BytesPerSecond*4*hour > float64(f.Quota) {
@@ -70,8 +73,7 @@ func judgeCompaction(f cluster.Forecast) inspect.Finding {
 	}
 
 	finding := inspect.Finding{Severity: inspect.Warning, About: "compaction"}
-	do := "Start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=" + retention +
-		". At the quota, etcd rejects the writes of all programs. "
+	flags := "--auto-compaction-mode=periodic --auto-compaction-retention=" + retention
 
 	switch {
 	case f.Compacts():
@@ -83,11 +85,19 @@ func judgeCompaction(f cluster.Forecast) inspect.Finding {
 
 		return finding
 	case f.Compacted == 0:
+		// An etcd that is not yet due for its first compaction looks the same as an etcd that will never compact. It
+		// still does after one retention period, when it compacts up to the revision with which it started.
 		finding.What = "etcd has never compacted its history"
-		finding.Do = inspect.Say(do + "If these flags are set, the first compaction runs after one retention period.")
+		finding.Do = []advice.Advice{
+			advice.Text("etcd does not report whether auto-compaction is on, so check its flags."),
+			advice.Text("If it is off, which is the default, start etcd with " + flags + ". " + atQuota),
+			advice.Text("If it is on, as in the development etcd, this warning ends within two retention periods of " +
+				"the first write."),
+		}
 	default:
 		finding.What = "etcd has not compacted the writes of about " + roughly(f.HistorySeconds)
-		finding.Do = inspect.Say(do + "If these flags are set, shorten the retention, or raise --quota-backend-bytes.")
+		finding.Do = inspect.Say("Start etcd with " + flags + ". " + atQuota +
+			" If these flags are set, shorten the retention, or raise --quota-backend-bytes.")
 	}
 
 	if f.BytesPerSecond == 0 || f.Quota == 0 {
