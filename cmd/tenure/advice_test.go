@@ -94,6 +94,12 @@ func errorCases() map[string]func(*situation) {
 			s.put("checkpoint/0", `{"sequence_number":1}`)
 			require.Contains(s.t, s.follow("top orders/billing", "tenure partition list"), `"sequence_number": 1`)
 		},
+		"healthy group with an unknown lag": func(s *situation) {
+			s.put("ownership/0", `{"owner_id":"a"}`)
+
+			output := s.await(showGroup, "The lag of some or all partitions is unknown")
+			onTerminal(s.t, s.pick(output, "tenure top")...).shows("q quit")
+		},
 		"top with several groups": func(s *situation) {
 			s.put("checkpoint/0", `{"sequence_number":1}`)
 			s.records.put("/tenure/v1/local/orders/support/checkpoint/0", `{"sequence_number":1}`)

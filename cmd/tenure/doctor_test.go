@@ -46,7 +46,8 @@ func TestDoctor_HealthyFleet(t *testing.T) {
 	group := found["local/orders/billing"][0]
 	require.Equal(t, "3 partitions, 3 owned, by 1 member", group.What)
 	require.Equal(t, inspect.Note, group.Severity)
-	require.Contains(t, r.stdout, "cannot tell an idle partition from a stuck one")
+	require.Contains(t, r.stdout, "The lag of some or all partitions is unknown")
+	require.Contains(t, r.stdout, "tenure top local/orders/billing")
 	delete(found, group.About)
 
 	for about, all := range found {

@@ -96,7 +96,7 @@ func (e *examination) reportSummary(v *inspect.View) {
 	}
 
 	if unknown := v.Unknown(); unknown != "" {
-		e.report(inspect.Note, g.Group, text, unknown+" The monitor can, because it watches over time.")
+		e.advise(inspect.Note, g.Group, text, advice.Text(unknown), inspect.WatchGroup(g.Group))
 		return
 	}
 

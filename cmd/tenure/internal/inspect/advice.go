@@ -23,6 +23,11 @@ func ListPartitions(group string) advice.Advice {
 	return advice.Run("To list the partitions:", "tenure partition list", group)
 }
 
+// WatchGroup returns the advice to watch a group over time.
+func WatchGroup(group string) advice.Advice {
+	return advice.Run("To watch the group over time:", "tenure top", group)
+}
+
 // ShowError returns the advice to read the error of a partition.
 func ShowError(group, partition string) advice.Advice {
 	return advice.Run("For the full error:", "tenure partition show", group, partition)

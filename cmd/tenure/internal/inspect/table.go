@@ -211,6 +211,7 @@ func (p *Page) Unknown(v *View) {
 	if unknown := v.Unknown(); unknown != "" && !v.Summary.NeedsAttention {
 		p.Linef("")
 		p.Linef("%s", unknown)
+		p.Advise(0, WatchGroup(v.Summary.Group))
 	}
 }
 
