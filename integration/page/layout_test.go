@@ -89,3 +89,26 @@ func TestPage_LabelsTimelineOfTenants(t *testing.T) {
 	b.Await(`drawn.size === 52 && drawn.has("tenant-50")`)
 	b.Await(`[...drawn].some((text) => /^acme-.*….*-europe$/.test(text))`)
 }
+
+// A partition that no member lists any more needs no owner, so the timeline does not call it unowned.
+func TestPage_ShowsRemovedPartitionInTimeline(t *testing.T) {
+	const showsRemoved = `/removed/.test(document.querySelector("#legend").innerText) &&
+		!/unowned/.test(document.querySelector("#legend").innerText)`
+
+	f, b, _, _ := start(t, 4)
+	b.Run(`location.hash = "#/`+group+`"`, nil)
+	b.Shows("#legend", owner(3))
+
+	// Partition 3 leaves the lists of all members, and its owner releases it.
+	for i := range 4 {
+		f.put("member/"+owner(i), map[string]any{"owner_id": owner(i), "lacks": []string{"3"}})
+	}
+
+	f.release("3")
+	b.Await(showsRemoved)
+
+	// A page that is opened afterwards shows the same.
+	var address string
+	b.Run("location.href", &address)
+	b.Tab(address).Await(showsRemoved)
+}

@@ -197,7 +197,7 @@ const members = new Table($("#members"), [
 ], "owner_id");
 
 // The strip has a line for each partition, with the colours of its owners over time. Many partitions take several columns.
-const past = new Map(); // by partition: [{since, owner}]
+const past = new Map(); // by partition: [{since, owner, removed}]
 const marks = new Map(); // by partition: [{since, state}], for the states in marked
 const marked = { failing: "failing", failed: "failed", finished: "done" };
 let minutes = 2;
@@ -207,7 +207,10 @@ const noteOwner = (p, first, began) => {
   if (!past.has(p.partition)) past.set(p.partition, spans);
   if (!spans.length && p.previous_owner) spans.push({ since: 0, owner: p.previous_owner }); // The start time is unknown.
   const since = first ? Math.min(time(p.since) || began, now()) : now();
-  if (spans.at(-1)?.owner !== owner) spans.push({ since, owner });
+  const removed = p.condition?.state === "removed", last = spans.at(-1);
+  // The monitor's changes tell when a partition was released, but not when it was removed.
+  if (first && last?.owner === owner) last.removed = removed;
+  else if (last?.owner !== owner || last.removed !== removed) spans.push({ since, owner, removed });
   while (spans.length > 1 && spans[1].since < now() - 600000) spans.shift();
 };
 const noteState = (p, first) => {
@@ -272,7 +275,8 @@ const drawStrip = () => {
   const labels = hasLabels ? Math.min(Math.max(...ids.map((id) => g.measureText(id).width)) + 10, 0.4 * wide) : 0; // room for the ids
   const to = now(), from = to - minutes * 60000, unowned = style.getPropertyValue("--unowned"), soft = style.getPropertyValue("--soft");
   const seen = new Set(), states = new Set(), failed = style.getPropertyValue("--failed");
-  const fills = { failing: line > 4 ? stripes(g, style) : failed, failed, finished: style.getPropertyValue("--done") };
+  const fills = { failing: line > 4 ? stripes(g, style) : failed, failed, finished: style.getPropertyValue("--done"),
+    removed: style.getPropertyValue("--back") };
   const leftOf = (i) => Math.floor(i / lines) * (wide + between) + labels, topOf = (i) => (i % lines) * line;
   // paint draws the spans of each partition. fillOf returns nothing for those to skip.
   const paint = (all, top, thickness, fillOf) => ids.forEach((id, i) => (all.get(id) ?? []).forEach((span, n, spans) => {
@@ -284,7 +288,8 @@ const drawStrip = () => {
   }));
   g.fillStyle = soft;
   if (labels) ids.forEach((id, i) => g.fillText(shortened(g, id, labels - 6), leftOf(i) - labels, topOf(i) + line / 2));
-  paint(past, 0, line - gap, ({ owner }, id, last) => {
+  paint(past, 0, line - gap, ({ owner, removed }, id, last) => {
+    if (removed) return states.add("removed") && fills.removed;
     if (owner) seen.add(owner);
     else if (last && /finished|failed/.test(marks.get(id)?.at(-1)?.state)) return ""; // It has ended.
     else states.add(summary?.job ? "waiting" : "unowned");
