@@ -208,6 +208,9 @@ linters:
         text: testkit\.Command # only for tests
       - path: ^examples/
         linters: [wrapcheck] # Examples show only the essentials.
+      - path: ^examples/processor/
+        linters: [gosec]
+        text: G706 # A partition's ID comes from the event hub, not from a user.
       - path: ^consumer/exactlyonce/(pgx|sql)\.go
         linters: [wrapcheck] # Callers get the drivers' errors unchanged.
 

@@ -81,7 +81,7 @@ func TestReadme_CodeNeedsNoScrolling(t *testing.T) {
 	blocks := regexp.MustCompile("(?ms)^```.*?^```$|^    [^\n]*").FindAllString(read(t).files["README.md"], -1)
 	require.NotEmpty(t, blocks)
 
-	for _, line := range strings.Split(strings.Join(blocks, "\n"), "\n") {
+	for line := range strings.SplitSeq(strings.Join(blocks, "\n"), "\n") {
 		require.LessOrEqual(t, len(strings.ReplaceAll(line, "\t", "        ")), 90, line)
 	}
 }

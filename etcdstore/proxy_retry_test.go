@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// These tests show why docs/etcd.md requires that a proxy does not retry requests.
+// These tests show why docs/etcd/proxies.md requires that a proxy does not retry requests.
 
 func TestProxyRetry_IsHarmlessWithoutOtherWriter(t *testing.T) {
 	t.Parallel()

@@ -3,14 +3,22 @@
 package integration_test
 
 import (
+	"io"
+	"os"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 var buildProcessor = sync.OnceValues(func() (string, error) { return build.Command("examples/processor") })
@@ -32,6 +40,54 @@ func TestProcessorExample_RestartRepeatsNothing(t *testing.T) {
 	s.requireOnceInOrder()
 }
 
+// If the Processor gave the partition up at SIGTERM, another process could open it, and repeat the current batch.
+func TestProcessorExample_KeepsPartitionUntilLastCheckpoint(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	program, err := buildProcessor()
+	require.NoError(t, err)
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 2, BodySize: 200_000})
+
+	store, err := etcdstore.NewCheckpointStore(t.Context(), etcdtest.NewClient(t, s.etcd), nil)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, store.Close(t.Context())) }()
+
+	etagOfOwner := func() string {
+		listed, err := store.ListOwnership(t.Context(), s.group())
+		require.NoError(t, err)
+		require.Len(t, listed, 1)
+		require.NotEmpty(t, listed[0].OwnerID, "the partition was given up")
+		return listed[0].ETag
+	}
+
+	// The program blocks in its first event, which is larger than a pipe holds.
+	cmd := testkit.CommandContext(t.Context(), program)
+	cmd.Env = append(os.Environ(),
+		"EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString(), "TENURE_ENDPOINTS="+strings.Join(s.etcd, ","))
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	_, err = stdout.Read(make([]byte, 1))
+	require.NoError(t, err)
+
+	// After SIGTERM, the Processor's next round still renews the ownership.
+	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+	polls := time.Tick(100 * time.Millisecond)
+	deadline := time.Now().Add(awaitTimeout)
+	for atSignal := etagOfOwner(); etagOfOwner() == atSignal; {
+		require.True(t, (<-polls).Before(deadline), "the ownership was not renewed")
+	}
+
+	// Once its output is read, the program stores the checkpoint, and exits.
+	_, err = io.Copy(io.Discard, stdout)
+	require.NoError(t, err)
+	require.NoError(t, cmd.Wait())
+
+	checkpoints, err := store.ListCheckpoints(t.Context(), s.group())
+	require.NoError(t, err)
+	require.Len(t, checkpoints, 1)
+}
+
 // These are the steps of docs/go/processor.md.
 func TestProcessorExample_SurvivesJoinAndCrash(t *testing.T) {
 	skipIfShort(t)
@@ -46,11 +102,11 @@ func TestProcessorExample_SurvivesJoinAndCrash(t *testing.T) {
 	second := s.runExample(program, "second")
 	s.awaitShares(map[string]int{"first": 2, "second": 2})
 
-	// The first process is killed, and the second takes over the rest.
-	first.kill()
-	s.awaitShares(map[string]int{"second": 4})
+	// It is killed. The first process has closed the readers that it lost, so its Processor can open them again.
+	second.kill()
+	s.awaitShares(map[string]int{"first": 4})
 	s.awaitAll()
-	second.stop()
+	first.stop()
 
 	// No event is missing. The processes have a pipe each, so their lines may have been read in any order.
 	for partition, handled := range s.handled {

@@ -174,7 +174,6 @@ func TestCommands_SuggestSynonyms(t *testing.T) {
 	t.Parallel()
 
 	for typed, meant := range map[string]string{
-		"check":            "doctor",
 		"health":           "doctor",
 		"watch":            "top",
 		"lag":              "top",

@@ -42,7 +42,7 @@ func Doctor(a *cli.App) *cobra.Command {
 	command := &cobra.Command{
 		Use: "doctor", Short: "Check etcd and its groups, and suggest fixes", Long: doctorHelp,
 		Example:    "  tenure doctor --endpoints localhost:2379",
-		SuggestFor: []string{"check", "health"},
+		SuggestFor: []string{"health"},
 		RunE: func(command *cobra.Command, _ []string) error {
 			p := &cli.Problems{Given: command.Flags().Changed}
 			p.TTL(ttl)
