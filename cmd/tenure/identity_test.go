@@ -24,12 +24,13 @@ func TestIdentity_IsNotSentToHostFromEtcd(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(export), 0o600))
 
 	const refusal = "must not receive an Azure identity token"
+	const otherWay = "set EVENTHUB_CONNECTION_STRING"
 	for _, args := range [][]string{
 		{"partition", "list", "orders/billing"},
 		{"checkpoint", "reset", "orders/billing", "0", "--to", "latest"},
 		{"checkpoint", "import", "orders/billing", file},
 	} {
-		command(t, nil, append(args, flags...)...).require(t, exitUsage, "stranger.invalid", refusal)
+		command(t, nil, append(args, flags...)...).require(t, exitUsage, "stranger.invalid", refusal, otherWay)
 	}
 
 	// Without an argument, top takes the whole name from etcd.

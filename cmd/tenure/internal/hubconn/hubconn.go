@@ -129,7 +129,8 @@ func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.C
 		// every event hub that the operator can.
 		return nil, &problem.Error{
 			Kind: problem.Usage, What: fmt.Sprintf("the group's namespace is %q", namespace), Err: ErrUntrustedHost,
-			Do: advice.Text("If you trust that host, name the group in full, as NAMESPACE/HUB/GROUP."),
+			Do: advice.Text("If you trust that host, name the group in full, as NAMESPACE/HUB/GROUP. " +
+				"If you have the hub's connection string, set EVENTHUB_CONNECTION_STRING instead."),
 		}
 	case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
 		return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
