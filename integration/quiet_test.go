@@ -50,6 +50,10 @@ func TestExamples_LogNoWarnings(t *testing.T) {
 	require.NoError(t, err)
 
 	for _, example := range examples {
+		if !example.IsDir() {
+			continue
+		}
+
 		name := example.Name()
 		if name == "kafka" {
 			// It is a module of its own, and needs a broker.
@@ -70,6 +74,15 @@ func TestExamples_LogNoWarnings(t *testing.T) {
 				p.startJoinAndStop("/ownership/", []string{program, "a", "0"}, []string{program, "b", "0"})
 			case "lock":
 				p.startJoinAndStop("/labels/", []string{program}, []string{program})
+			case "processor":
+				// There is no join: an SDK's Processor takes its share without asking, and the former owner rightly warns.
+				process := p.start(program)
+				p.awaitHolders("/ownership/", 1)
+				require.NoError(t, process.Signal(syscall.SIGTERM))
+				p.finish(process)
+			case "tenants":
+				require.NoError(t, os.WriteFile(filepath.Join(p.dir, "tenants.txt"), []byte("acme\nglobex\n"), 0o600))
+				fallthrough
 			default:
 				p.startJoinAndStop("/ownership/", []string{program}, []string{program})
 			}
@@ -91,6 +104,10 @@ func TestWorkers_LogNoWarnings(t *testing.T) {
 	require.NoError(t, err)
 
 	for _, worker := range workers {
+		if worker.Name() == "README.md" {
+			continue
+		}
+
 		t.Run(worker.Name(), func(t *testing.T) {
 			t.Parallel()
 			p := services.newPlay(t, worker.Name())
