@@ -102,7 +102,13 @@ func runShell(t *testing.T, script string, texts []string) {
 		address := etcdtest.FreeAddress(t)
 		script = before + "tenure dev --listen " + address + " &\nexport TENURE_ENDPOINTS=" + address + after
 	}
-	script = strings.ReplaceAll(script, "localhost:9090", "localhost:0")
+
+	// Other tests may be using the port, and the programs in bin.
+	script = strings.NewReplacer(
+		"localhost:9090", "localhost:0",
+		"-o bin/", "-o '"+folder+"'/",
+		"cd bin ", "cd '"+folder+"' ",
+	).Replace(script)
 
 	// If the test binary is killed, the kernel kills only the shell. So another shell in the same process group kills
 	// the script's other processes when this pipe closes.
