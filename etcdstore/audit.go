@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -166,19 +167,46 @@ func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
 // which the store does not know. So only the ends of these keys can be compared with the store's.
 func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, error) {
 	response, err := txn.Retry(ctx, s.session.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
-		return s.session.Client.TimeToLive(ctx, term.ID(), clientv3.WithAttachedKeys())
+		return s.describeLease(ctx, term.ID())
 	})
 
 	if err != nil {
 		return nil, err
 	}
 
-	if response.TTL < 0 {
+	if isMissing(response) {
 		term.ReportGone()
 		return nil, term.Err()
 	}
 
 	return response.Keys, nil
+}
+
+// describeLease returns a lease's TTL and keys. It reports the lease as missing only if the current leader does.
+func (s *Store) describeLease(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseTimeToLiveResponse, error) {
+	response, err := s.session.Client.TimeToLive(ctx, id, clientv3.WithAttachedKeys())
+	if err != nil || !isMissing(response) {
+		return response, err
+	}
+
+	// A former leader with a stalled disk still responds, and does not know the leases that its successor has granted. A
+	// linearizable read needs a quorum, so it has the successor's Raft term.
+	read, err := s.session.Client.Get(ctx, s.session.Keys.Prefix+"/")
+	if err != nil {
+		return nil, err
+	}
+
+	if read.Header.GetRaftTerm() != response.GetRaftTerm() {
+		return nil, rpctypes.ErrGRPCLeaderChanged
+	}
+
+	return response, nil
+}
+
+// isMissing reports whether the etcd node that has responded does not know the lease. A negative TTL alone means only
+// that the lease is overdue by that node's clock, and a former leader sees none of the renewals.
+func isMissing(response *clientv3.LeaseTimeToLiveResponse) bool {
+	return response.TTL < 0 && response.GrantedTTL == 0
 }
 
 // difference is an ownership record that an audit must reread.

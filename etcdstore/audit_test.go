@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
 	"go.uber.org/zap"
@@ -210,6 +211,66 @@ func TestAudit_FindsItsRecordsIfOnlyKVHasNamespace(t *testing.T) {
 		assert.Zero(t, rereads.Load())
 		assert.Zero(t, member.restores)
 	})
+}
+
+// A former leader with a stalled disk still responds to the request with which an audit begins. etcd 3.5 to 3.7 then
+// report older leases as overdue, and do not know newer ones.
+func TestAudit_IgnoresFormerLeader(t *testing.T) {
+	t.Parallel()
+
+	for name, stale := range map[string]*pb.LeaseTimeToLiveResponse{
+		"lease is older than the stall": {TTL: -3, GrantedTTL: 10},
+		"lease is newer than the stall": {TTL: -1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, 1, func(t *simulation) {
+				s := t.start(respondAsFormerLeader(stale))
+				s.session.Manage()
+				claim := t.own(s, "ann")
+
+				require.NoError(t, s.Audit(t.Context()))
+				require.NoError(t, claim.Err())
+			})
+		})
+	}
+}
+
+// If the current leader does not know the lease, the audit ends the term.
+func TestAudit_DetectsRevokedLease(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, func(t *simulation) {
+		s := t.start()
+		s.session.Manage()
+		claim := t.own(s, "ann")
+
+		t.etcd.Revoke(int64(claim.term.ID()))
+		require.ErrorIs(t, s.Audit(t.Context()), tenure.ErrLeaseGone)
+		require.ErrorIs(t, claim.Err(), tenure.ErrLeaseGone)
+	})
+}
+
+// respondAsFormerLeader returns an interceptor that replaces every other response about a lease's TTL, starting with
+// the first one, and gives it the previous Raft term.
+func respondAsFormerLeader(stale *pb.LeaseTimeToLiveResponse) grpc.UnaryClientInterceptor {
+	var responses atomic.Int64
+
+	return func(
+		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+		options ...grpc.CallOption,
+	) error {
+		err := invoke(ctx, method, request, reply, conn, options...)
+
+		response, isTTL := reply.(*pb.LeaseTimeToLiveResponse)
+		if isTTL && err == nil && responses.Add(1)%2 == 1 {
+			response.Header.RaftTerm--
+			response.TTL = stale.GetTTL()
+			response.GrantedTTL = stale.GetGrantedTTL()
+			response.Keys = nil
+		}
+
+		return err
+	}
 }
 
 // requireLost requires that the claims have ended, and that their checkpoints are rejected.
