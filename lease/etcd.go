@@ -27,7 +27,8 @@ type etcd interface {
 		ctx context.Context, id clientv3.LeaseID, slack time.Duration,
 	) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error)
 
-	// timeToLive returns the lease's remaining TTL. A negative TTL means that the lease does not exist.
+	// timeToLive returns the lease's remaining TTL. It is negative if the lease is overdue, or if the etcd node does not
+	// know it. In that case, the granted TTL is 0.
 	timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error)
 
 	// read performs linearizable reads at one revision. slack is as for keepAlive.

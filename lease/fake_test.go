@@ -61,6 +61,9 @@ type fakeEtcd struct {
 	ignoreRenewals bool                 // a proxy responds to renewals, but does not forward them
 	intercept      func(requestKind, *pb.ResponseHeader) error
 
+	// staleTTLs are a former leader's responses. They replace those to the next requests for the remaining TTL.
+	staleTTLs []*pb.LeaseTimeToLiveResponse
+
 	// What keepers have done.
 	sent        map[requestKind]int
 	keyReads    map[string]int
@@ -331,6 +334,14 @@ func (f *fakeEtcd) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.Lea
 		}
 
 		return nil
+	})
+
+	f.update(func() {
+		if err == nil && len(f.staleTTLs) > 0 {
+			response = f.staleTTLs[0]
+			f.staleTTLs = f.staleTTLs[1:]
+			header.RaftTerm--
+		}
 	})
 
 	response.Header = header

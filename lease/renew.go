@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -246,6 +247,10 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 	left := time.Duration(response.GetTTL()) * time.Second
 
 	switch {
+	case left <= 0 && viaProxy:
+		// The proxy has only passed on the remaining TTL, which a former leader may have reported.
+		_, _, err := k.lastRenewed(ctx, t)
+		return 0, cmp.Or(err, errNotRenewed)
 	case left <= 0:
 		return 0, tenure.ErrLeaseGone
 	case left < t.ttl:
@@ -262,19 +267,9 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 	// The response alone does not extend trust. If etcd's leader is paused and replaced, it still responds to renewals
 	// when it resumes, although its successor may already have expired the lease. A linearizable read needs a quorum, so
 	// it returns the successor's Raft term. Any read will do, so the dependent may choose the keys.
-	reads := []clientv3.Op{clientv3.OpGet(k.readKey)}
-	observe := func(*clientv3.TxnResponse) {}
-	if d := k.attached(); d != nil {
-		reads, observe = d.Reads()
-	}
-
-	minRevision, _ := k.cluster.latest()
-	read, err := k.etcd.read(ctx, reads, t.slack())
+	reads, observe := k.reads()
+	read, err := k.readLatest(ctx, t, reads)
 	if err != nil {
-		return 0, err
-	}
-
-	if err := k.cluster.observe(read.Header, true, minRevision); err != nil {
 		return 0, err
 	}
 
@@ -289,6 +284,26 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 
 	observe(read)
 	return renewed, nil
+}
+
+// reads returns the dependent's reads, see [Dependent], or else one of the keeper's own.
+func (k *Keeper) reads() (reads []clientv3.Op, observe func(*clientv3.TxnResponse)) {
+	if d := k.attached(); d != nil {
+		return d.Reads()
+	}
+
+	return []clientv3.Op{clientv3.OpGet(k.readKey)}, func(*clientv3.TxnResponse) {}
+}
+
+// readLatest performs linearizable reads, and records the cluster's revision and Raft term.
+func (k *Keeper) readLatest(ctx context.Context, t *Term, reads []clientv3.Op) (*clientv3.TxnResponse, error) {
+	minRevision, _ := k.cluster.latest()
+	read, err := k.etcd.read(ctx, reads, t.slack())
+	if err != nil {
+		return nil, err
+	}
+
+	return read, k.cluster.observe(read.Header, true, minRevision)
 }
 
 // lastRenewed uses the lease's remaining TTL to compute the earliest time at which it can have been renewed. It also
@@ -311,11 +326,14 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 			return 0, 0, err
 		}
 
-		if response.GetTTL() < 0 {
-			return 0, 0, tenure.ErrLeaseGone
-		}
-
-		if knownRaftTerms[header.GetMemberId()] == header.GetRaftTerm() {
+		switch {
+		case response.GetTTL() < 0 && response.GetGrantedTTL() == 0:
+			return 0, 0, k.confirmGone(ctx, t, header.GetRaftTerm())
+		case response.GetTTL() < 0:
+			// The lease is overdue by this node's clock, and a former leader sees none of the renewals. If the current
+			// leader has responded, trust has already expired.
+			return 0, 0, errLeaderMoved
+		case knownRaftTerms[header.GetMemberId()] == header.GetRaftTerm():
 			// A new leader reports more than the granted TTL, and a leader that is being promoted an unlimited one.
 			left := time.Duration(min(response.GetTTL(), response.GetGrantedTTL())) * time.Second
 			return sent + left - t.ttl, header.GetRaftTerm(), nil
@@ -323,6 +341,22 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 	}
 
 	return 0, 0, errLeaderMoved
+}
+
+// confirmGone returns [tenure.ErrLeaseGone] if the etcd node that does not know the term's lease was in the current
+// Raft term. A former leader with a stalled disk still responds, and lacks the leases that its successor has granted.
+func (k *Keeper) confirmGone(ctx context.Context, t *Term, reportedIn uint64) error {
+	reads, _ := k.reads()
+	read, err := k.readLatest(ctx, t, reads)
+
+	switch {
+	case err != nil:
+		return err
+	case read.Header.GetRaftTerm() != reportedIn:
+		return errLeaderMoved
+	}
+
+	return tenure.ErrLeaseGone
 }
 
 // handleResult processes the result of an attempt.

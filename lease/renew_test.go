@@ -153,6 +153,31 @@ func TestRenewal_IsRepeatedIfNodeMayNotKnowLeader(t *testing.T) {
 	})
 }
 
+// Behind a proxy, a former leader with a stalled disk may report the remaining TTL. etcd 3.5 to 3.7 then report older
+// leases as overdue, and do not know newer ones.
+func TestRenewal_IgnoresTTLFromFormerLeader(t *testing.T) {
+	for name, stale := range map[string]*pb.LeaseTimeToLiveResponse{
+		"lease is older than the stall": {TTL: -3, GrantedTTL: 10},
+		"lease is newer than the stall": {TTL: -1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+				etcd.viaProxy = true
+				term := awaitTerm(t, etcd.startKeeper(t))
+
+				etcd.update(func() { etcd.staleTTLs = append(etcd.staleTTLs, stale) })
+				elapse(time.Minute)
+				require.NoError(t, term.Err())
+
+				// The current leader is believed, at the next renewal.
+				etcd.deleteLease(term)
+				elapse(fakeTTL / 2)
+				require.ErrorIs(t, term.Err(), tenure.ErrLeaseGone)
+			})
+		})
+	}
+}
+
 // The first renewal after an election does not count. The keeper repeats it immediately, and only once.
 func TestRenewal_IsRepeatedOnceForNewLeader(t *testing.T) {
 	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
