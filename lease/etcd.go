@@ -36,6 +36,12 @@ type etcd interface {
 
 	revoke(ctx context.Context, id clientv3.LeaseID) error
 
+	// grantWithCopies is grant, but copies a late request. The leases of the other copies expire.
+	grantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error)
+
+	// writeWithCopies applies operations in one transaction, and copies a request that is late for a lease of this TTL.
+	writeWithCopies(ctx context.Context, ops []clientv3.Op, ttl time.Duration) error
+
 	// close is called once, after the last renewal.
 	close()
 }
@@ -105,6 +111,24 @@ func (r *requests) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.Lea
 
 func (r *requests) revoke(ctx context.Context, id clientv3.LeaseID) error {
 	_, err := r.leases.LeaseRevoke(clientv3.WithRequireLeader(ctx), &pb.LeaseRevokeRequest{ID: int64(id)})
+	return r.failure(ctx, err)
+}
+
+func (r *requests) grantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
+	granted, _, err := etcdrpc.Hedge(ctx, r.hedging.copiesOfWrite(ttl),
+		func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
+			return r.leases.LeaseGrant(clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
+		})
+
+	return clientv3.LeaseID(granted.GetID()), r.failure(ctx, err)
+}
+
+func (r *requests) writeWithCopies(ctx context.Context, ops []clientv3.Op, ttl time.Duration) error {
+	_, _, err := etcdrpc.Hedge(ctx, r.hedging.copiesOfWrite(ttl),
+		func(ctx context.Context) (*clientv3.TxnResponse, error) {
+			return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(ops...).Commit()
+		})
+
 	return r.failure(ctx, err)
 }
 

@@ -36,6 +36,7 @@ const (
 	timeToLiveRequest requestKind = "timeToLive"
 	readRequest       requestKind = "read"
 	revokeRequest     requestKind = "revoke"
+	writeRequest      requestKind = "write"
 )
 
 // fakeEtcd grants and expires leases as etcd does, in virtual time, behind a network that tests can break.
@@ -371,6 +372,16 @@ func (f *fakeEtcd) revoke(ctx context.Context, id clientv3.LeaseID) error {
 		return nil
 	})
 
+	return err
+}
+
+func (f *fakeEtcd) grantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
+	granted, err := f.grant(ctx, ttl)
+	return clientv3.LeaseID(granted.GetID()), err
+}
+
+func (f *fakeEtcd) writeWithCopies(ctx context.Context, _ []clientv3.Op, _ time.Duration) error {
+	_, err := f.roundTrip(ctx, writeRequest, func() error { return nil })
 	return err
 }
 

@@ -96,6 +96,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 
 	t := newTerm(id, ttl, sent, k.now, k.Starvation)
 	t.grantDuration = took
+	t.grantedIn = granted.GetHeader().GetRaftTerm()
 
 	// A restored cluster can have the same ID and a lower Raft term. If we kept the higher one, no renewal would ever
 	// match it. Only the Raft terms of this response and later ones matter for the new lease.

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -62,7 +63,17 @@ func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
 	}
 
 	k.publish(t)
-	if err := k.revokeAll(ctx, t.id, k.now()-began); err != nil {
+	latency := k.now() - began
+
+	// If trust has expired, the work was stopped in advance. If the lease was revoked, it has only just begun to stop, and
+	// nothing but the holdover keeps successors waiting.
+	if errors.Is(cause, tenure.ErrLeaseGone) && len(k.holdoversExcept(t.id)) > 0 {
+		if retry.Sleep(ctx, defaults.StopTimeout(t.ttl)-latency) != nil {
+			return true
+		}
+	}
+
+	if err := k.revokeAll(ctx, t.id, latency); err != nil {
 		k.log.Warn("old lease not revoked", zap.Error(err))
 	}
 
@@ -93,8 +104,8 @@ func (k *Keeper) reclaim(ctx context.Context, t *Term, cause error) bool {
 	return false
 }
 
-// revokeAll revokes every lease except keep, and retries until ctx is canceled. Leases that it cannot revoke expire.
-// latency is that of a recent write, or 0.
+// revokeAll revokes every lease except keep and its holdovers, and retries until ctx is canceled. Leases that it cannot
+// revoke expire. latency is that of a recent write, or 0.
 func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID, latency time.Duration) error {
 	k.mu.Lock()
 	ids := slices.DeleteFunc(slices.Clone(k.leases), func(id clientv3.LeaseID) bool { return id == keep })
@@ -102,8 +113,9 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID, latency t
 
 	var problems []error
 
-	// There is rarely more than one lease, so they are revoked one after another.
-	for _, id := range ids {
+	// There are few leases, so they are revoked one after another. Holdovers go first, because successors would wait for
+	// one that has outlived its term's lease.
+	for _, id := range append(k.holdoversExcept(keep), ids...) {
 		if err := k.revoke(ctx, id, latency); err != nil {
 			problems = append(problems, fmt.Errorf("lease: revoke %x; its keys stay until it expires: %w", int64(id), err))
 		}
@@ -129,10 +141,11 @@ func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID, latency time.D
 	}, etcdrpc.IsTransient)
 }
 
-// removeLease removes a lease that no longer exists from the keeper's list.
+// removeLease removes a lease that no longer exists from the keeper's lists.
 func (k *Keeper) removeLease(id clientv3.LeaseID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	k.leases = slices.DeleteFunc(k.leases, func(other clientv3.LeaseID) bool { return other == id })
+	k.holdovers = slices.DeleteFunc(k.holdovers, func(h *holdover) bool { return h.id() == id })
 }

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,7 +23,8 @@ type hedging struct {
 
 	// These are set while a hedged request is in flight. If the next attempt finds one set, the copies have not been
 	// answered either, and it sends none.
-	isReading, isRenewing atomic.Bool
+	isReading atomic.Bool
+	renewing  sync.Map // a set of lease IDs, because a term and its holdover are renewed concurrently
 }
 
 // observeGrant starts over. If etcd's overload has cost the previous lease, the reads before that say nothing.
@@ -39,6 +41,12 @@ func (h *hedging) awaitCopies(ctx context.Context, slack time.Duration) error {
 	expected := time.Duration(min(h.latest.Load(), h.previous.Load()))
 
 	return retry.Sleep(ctx, max(minCopyDelay, slack, copyFactor*expected))
+}
+
+// copiesOfWrite returns the awaitCopies of a write for a lease of this TTL. Each copy is a Raft entry, so unlike that of a
+// renewal, it does not come earlier when little trust is left.
+func (h *hedging) copiesOfWrite(ttl time.Duration) func(context.Context) error {
+	return func(ctx context.Context) error { return h.awaitCopies(ctx, ttl/hedgeDivisor) }
 }
 
 // slack returns how long the term can afford to wait for a request without copying it.

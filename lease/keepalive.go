@@ -39,11 +39,11 @@ func (r *requests) keepAliveOnAnyStream(
 ) (*pb.LeaseKeepAliveResponse, error) {
 	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) { return r.keepAliveOnStream(ctx, id) }
 
-	if r.hedging.isRenewing.Swap(true) {
+	if _, isRenewing := r.hedging.renewing.LoadOrStore(id, true); isRenewing {
 		return send(ctx)
 	}
 
-	defer r.hedging.isRenewing.Store(false)
+	defer r.hedging.renewing.Delete(id)
 
 	awaitCopies := func(ctx context.Context) error {
 		if err := r.hedging.awaitCopies(ctx, slack); err != nil {

@@ -87,6 +87,7 @@ type Keeper struct {
 	alive     func() bool        // see SetLivenessCheck
 	current   *Term              // latest published term
 	leases    []clientv3.LeaseID // granted leases that may still exist, including the current term's
+	holdovers []*holdover        // those whose leases may still exist
 	termErr   error              // why there is no trusted term, if known
 	changed   chan struct{}      // closed and replaced when current changes, or the keeper is closed
 }

@@ -3,7 +3,6 @@ package lease
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -55,7 +54,7 @@ type candidate struct {
 	// Set by join.
 	keeper  *Keeper
 	process *identity.Lock // shows a successor on this machine whether this process is alive; may be nil
-	value   string         // of the candidate's records
+	value   lockValue      // of the candidate's records
 
 	// What has happened at least once, under any term.
 	hasQueued bool // a record was put, so the configuration works
@@ -180,12 +179,7 @@ func (c *candidate) join(ctx, waiting context.Context) error {
 		c.process, _ = identity.AcquireLock()
 	}
 
-	value, err := json.Marshal(lockValue{Holder: cmp.Or(c.options.Holder, identity.NewOwnerID()), Lock: c.process.Name()})
-	if err != nil {
-		return fmt.Errorf("encode the record: %w", err)
-	}
-
-	c.value = string(value)
+	c.value = lockValue{Holder: cmp.Or(c.options.Holder, identity.NewOwnerID()), Lock: c.process.Name()}
 	return c.keeper.Attach(c)
 }
 
@@ -205,7 +199,7 @@ func (c *candidate) awaitTurn(ctx, waiting context.Context, term *Term) (*Lock, 
 	ownKey := recordKey(c.key, term.ID())
 	putOnce := clientv3.OpTxn(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(ownKey), "=", 0)},
-		[]clientv3.Op{clientv3.OpPut(ownKey, c.value, clientv3.WithLease(term.ID()))},
+		[]clientv3.Op{clientv3.OpPut(ownKey, c.value.encode(), clientv3.WithLease(term.ID()))},
 		nil)
 
 	queue, revision, err := c.list(ctx, putOnce)
@@ -216,22 +210,30 @@ func (c *candidate) awaitTurn(ctx, waiting context.Context, term *Term) (*Lock, 
 	c.hasQueued = true
 
 	// The record is written only once, so any later revision is another client's.
-	isOwn := func(r lockRecord) bool { return r.key == ownKey && r.modRevision == r.createRevision }
+	isOwn := func(r lockRecord) bool { return r.key == ownKey && r.modRevision == r.place }
+
+	// A waiter needs a holdover too, because it becomes the holder without a write.
+	if i := slices.IndexFunc(queue, isOwn); i >= 0 {
+		term.UseHoldover(putHoldoverOf(queue[i]))
+	}
 
 	for {
-		place := slices.IndexFunc(queue, isOwn)
-		if place < 0 {
+		i := slices.IndexFunc(queue, isOwn)
+		if i < 0 {
 			term.end(errRecordLost)
 			return nil, term.Err()
 		}
 
-		if place == 0 {
-			return &Lock{term: term, record: queue[0].version}, nil
+		// Our own holdovers are right before our record.
+		own := queue[i]
+		ahead := queue[:slices.IndexFunc(queue, func(r lockRecord) bool { return r.place == own.place })]
+		if len(ahead) == 0 {
+			return &Lock{term: term, record: own.version}, nil
 		}
 
-		if revoked := c.revokeDeadPredecessors(ctx, queue[:place]); !revoked {
+		if revoked := c.revokeDeadPredecessors(ctx, ahead); !revoked {
 			c.log.Info("waiting for the lock", zap.String("holder", queue[0].Holder))
-			if !c.awaitChange(waiting, queue[place-1].version, revision) {
+			if !c.awaitChange(waiting, ahead[len(ahead)-1].version, revision) {
 				return nil, lockedBy(queue)
 			}
 		}
@@ -273,8 +275,11 @@ func (c *candidate) isDeadPredecessor(r lockRecord) bool {
 
 // revokeDeadPredecessors revokes their leases, and reports whether it revoked any. Leases that it cannot revoke expire.
 func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockRecord) (revoked bool) {
-	for _, r := range ahead {
-		if c.isDeadPredecessor(r) && c.keeper.revoke(ctx, r.lease, 0) == nil {
+	// A record and its holdover name the same liveness lock, and once that is forgotten, it proves nothing.
+	dead := slices.DeleteFunc(slices.Clone(ahead), func(r lockRecord) bool { return !c.isDeadPredecessor(r) })
+
+	for _, r := range dead {
+		if c.keeper.revoke(ctx, r.lease, 0) == nil {
 			c.log.Info("lease of a dead predecessor revoked", zap.String("holder", r.Holder), leaseID(r.lease))
 			identity.ForgetLock(r.Lock)
 			revoked = true
@@ -326,7 +331,7 @@ func (c *candidate) hold(ctx context.Context, lock *Lock, fn func(context.Contex
 	defer cancel(nil)
 
 	c.log.Info("lock acquired", zap.Int64("fencing_token", lock.FencingToken()))
-	returned := fn(ctx, lock)
+	returned := c.call(ctx, lock, fn)
 
 	// If the record is deleted and fn returns because its fence has failed, the watch may not have reported that yet.
 	// Without this read, it would depend on timing whether the error wraps ErrLockLost.
@@ -336,6 +341,32 @@ func (c *candidate) hold(ctx context.Context, lock *Lock, fn func(context.Contex
 	}
 
 	return outcome{returned: returned, lost: lock.term.Err(), isConfirmed: revision > 0}
+}
+
+// call calls fn, and logs an error if it is still running a stop timeout after the lock was lost. From then on, the lock
+// can have another holder.
+func (c *candidate) call(ctx context.Context, lock *Lock, fn func(context.Context, *Lock) error) error {
+	running, returned := context.WithCancel(context.WithoutCancel(ctx))
+
+	var timing sync.WaitGroup
+	defer timing.Wait()
+	defer returned()
+
+	timing.Go(func() {
+		select {
+		case <-running.Done():
+			return
+		case <-lock.term.Done():
+		}
+
+		timeout := defaults.StopTimeout(lock.term.ttl)
+		if retry.Sleep(running, timeout) == nil {
+			c.log.Error("function still running after its lock was lost", zap.Int64("fencing_token", lock.FencingToken()),
+				zap.Duration("timeout", timeout), zap.Error(lock.term.Err()))
+		}
+	})
+
+	return fn(ctx, lock)
 }
 
 // close revokes the leases, which releases the lock or leaves the queue.

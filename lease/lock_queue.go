@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,13 +19,16 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// lockRecord is the record of a caller that holds a lock or waits for it.
+// lockRecord is the record of a caller that holds a lock or waits for it, or the holdover of such a record.
+//
+// A holdover has the same place in the queue as its record. If a former etcd leader revokes the record's lease, the
+// callers behind it therefore keep waiting, until its process has stopped using the lock (see holdover.go).
 type lockRecord struct {
 	version
 	lockValue
 
-	lease          clientv3.LeaseID
-	createRevision int64
+	lease clientv3.LeaseID
+	place int64 // the CreateRevision of the caller's record
 }
 
 // lockValue is the JSON value of a record.
@@ -32,10 +37,41 @@ type lockValue struct {
 
 	// Lock is the name of a liveness lock. Only callers with an explicit Holder have one.
 	Lock string `json:"lock,omitzero"`
+
+	// HoldsOver is the CreateRevision of the record that a holdover stands in for. It is 0 in all other records.
+	HoldsOver int64 `json:"holds_over,omitzero"`
+}
+
+func (v lockValue) encode() string {
+	value, _ := json.Marshal(v) //nolint:errchkjson // Strings and numbers can always be encoded.
+	return string(value)
 }
 
 // recordKey returns the key of a lease's record, in the format of etcd's concurrency package.
 func recordKey(key string, id clientv3.LeaseID) string { return fmt.Sprintf("%s/%x", key, int64(id)) }
+
+// holdoverKey returns the key of a record's holdover on a lease.
+func holdoverKey(record string, id clientv3.LeaseID) string {
+	return fmt.Sprintf("%s.%x", record, int64(id))
+}
+
+// putHoldoverOf returns the argument of [Term.UseHoldover] for a record.
+func putHoldoverOf(r lockRecord) func(clientv3.LeaseID) []clientv3.Op {
+	value := r.lockValue
+	value.HoldsOver = r.place
+
+	return func(id clientv3.LeaseID) []clientv3.Op {
+		return []clientv3.Op{clientv3.OpPut(holdoverKey(r.key, id), value.encode(), clientv3.WithLease(id))}
+	}
+}
+
+// isHoldoverKey reports whether name is the key of a holdover in a lock's queue, on the given lease.
+func isHoldoverKey(key, name string, id clientv3.LeaseID) bool {
+	record, hasSuffix := strings.CutSuffix(name, holdoverKey("", id))
+	recordLease, err := strconv.ParseInt(strings.TrimPrefix(record, key+"/"), 16, 64)
+
+	return hasSuffix && err == nil && record == recordKey(key, clientv3.LeaseID(recordLease))
+}
 
 // getRecords reads the keys under a lock's prefix that may start with a hexadecimal number: from "-", the sign of a
 // negative lease ID, through "f".
@@ -43,19 +79,20 @@ func getRecords(key string) clientv3.Op {
 	return clientv3.OpGet(key+"/-", clientv3.WithRange(key+"/g"))
 }
 
-// queueOf returns the records of a lock, starting with the holder's. A key is a record only if it is named after its
+// queueOf returns the records of a lock, starting with the holder's. A key is a record only if its name ends with its
 // own lease. That excludes other programs' keys, the records of locks with nested keys, and copies that have lost their
 // lease.
 func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 	var queue []lockRecord
 	for _, kv := range kvs {
 		record := lockRecord{
-			version:        version{key: string(kv.Key), modRevision: kv.ModRevision},
-			lease:          clientv3.LeaseID(kv.Lease),
-			createRevision: kv.CreateRevision,
+			version: version{key: string(kv.Key), modRevision: kv.ModRevision},
+			lease:   clientv3.LeaseID(kv.Lease),
+			place:   kv.CreateRevision,
 		}
 
-		if record.lease == clientv3.NoLease || record.key != recordKey(key, record.lease) {
+		isRecord := record.key == recordKey(key, record.lease)
+		if record.lease == clientv3.NoLease || (!isRecord && !isHoldoverKey(key, record.key, record.lease)) {
 			continue
 		}
 
@@ -64,10 +101,18 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 			record.lockValue = lockValue{Holder: cmp.Or(string(kv.Value), fmt.Sprintf("lease %x", kv.Lease))}
 		}
 
+		if !isRecord {
+			record.place = record.HoldsOver
+		}
+
 		queue = append(queue, record)
 	}
 
-	slices.SortFunc(queue, func(a, b lockRecord) int { return cmp.Compare(a.createRevision, b.createRevision) })
+	// A record comes after its holdovers. The next caller follows the last of them, and a release deletes the record last.
+	slices.SortFunc(queue, func(a, b lockRecord) int {
+		return cmp.Or(cmp.Compare(a.place, b.place), cmp.Compare(b.HoldsOver, a.HoldsOver))
+	})
+
 	return queue
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -76,6 +77,11 @@ type renewer struct {
 	retryScheduledAt time.Duration // when the latest retry was scheduled
 	sentInRaftTerm   uint64        // the Raft term that was known when the latest renewal was sent
 	warnedLate       bool          // starvation was logged since the latest confirmed renewal
+
+	// The second lease, see holdover.go.
+	putHoldover   func(clientv3.LeaseID) []clientv3.Op // nil until Term.UseHoldover is called
+	holdover      *holdover                            // the latest one; nil if none was needed yet
+	holdoverFails atomic.Bool                          // the latest attempt to put one has failed; set by those attempts
 }
 
 // attempt is one attempt to renew the lease.
@@ -146,6 +152,10 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		case <-t.Done():
 		case result := <-r.results:
 			r.handleResult(result)
+		case r.putHoldover = <-t.holdoverWanted:
+			// The election may have happened before, and the work is about to start.
+			_, raftTerm := k.cluster.latest()
+			r.keepHoldover(ctx, &sending, raftTerm)
 		case <-wake.C:
 		}
 	}
@@ -219,6 +229,9 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 	_, raftTerm := r.k.cluster.latest()
 	r.sentInRaftTerm = raftTerm
 	r.inFlight++
+
+	// A new holdover takes two requests, as the renewal does, so it exists at about the time when trust is extended.
+	r.keepHoldover(ctx, sending, raftTerm)
 
 	sending.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.term.expiryFor(0))

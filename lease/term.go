@@ -25,11 +25,15 @@ type Term struct {
 	ttl           time.Duration
 	margin        time.Duration // trust expires this long before the lease can
 	grantDuration time.Duration // how long the grant request took
+	grantedIn     uint64        // the Raft term of the grant
 	clusterErr    error         // ErrClusterChanged if the grant came from another cluster than earlier responses
 
 	now     func() time.Duration // see Options.Clock
 	starved func() error         // see Keeper.Starvation
 	done    chan struct{}        // closed when err is set
+
+	// holdoverWanted passes the argument of UseHoldover to the renewer.
+	holdoverWanted chan func(clientv3.LeaseID) []clientv3.Op
 
 	// A term starts inactive: nothing uses its lease yet, so there is no trust that could expire. It becomes active in
 	// activate, and ends in endLocked, whether or not it was active. Neither can be undone.
@@ -49,6 +53,8 @@ func newTerm(id clientv3.LeaseID, ttl, sent time.Duration, now func() time.Durat
 		now:     now,
 		starved: starved,
 		done:    make(chan struct{}),
+
+		holdoverWanted: make(chan func(clientv3.LeaseID) []clientv3.Op, 1),
 	}
 
 	t.trustedUntil = t.expiryFor(sent)

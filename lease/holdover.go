@@ -1,0 +1,166 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// A renewal protects a lease only in the Raft term of its grant.
+//
+// Suppose that etcd's leader freezes, and another node is elected. We renew our lease with the new leader. When the
+// former leader resumes, the lease has expired by its clock, and it may revoke it. Our keys are deleted while we still
+// trust the lease, and a successor starts while our work is running.
+//
+// The former leader cannot revoke a lease that it has never seen. So in each later Raft term, the keeper grants a second
+// lease, and puts one record on it: the holdover. Successors do not start while a holdover has outlived the first lease.
+//
+//  1. The holdover is renewed together with the first lease, so it lasts for as long as that is trusted. After a
+//     crash, both expire together.
+//  2. It is revoked once the work has stopped, and before the first lease, so an ordinary release delays no successor.
+//  3. Trust does not wait for it. Otherwise every election would stop the work wherever writes are slow, and elections
+//     are far more common than frozen leaders.
+//  4. It stays until the term ends, or until another election requires a new one. A pause has no bound, and clients
+//     cannot see when a former leader has stopped revoking.
+//
+// The keeper only maintains the lease. The record, and the successors' wait, are in lock_queue.go for locks, and in
+// etcdstore/holdover.go for partitions. Decision 120 describes the alternatives, and what the holdover does not cover.
+
+// holdover is a term's second lease, for one Raft term.
+type holdover struct {
+	term     *Term
+	raftTerm uint64 // known before the lease was granted, so no leader of an earlier Raft term has seen it
+
+	lease  atomic.Int64 // a clientv3.LeaseID; 0 until it is granted
+	isLost atomic.Bool  // it could not be put or has expired, so the next renewal replaces it
+}
+
+func (h *holdover) id() clientv3.LeaseID { return clientv3.LeaseID(h.lease.Load()) }
+
+// UseHoldover makes the keeper keep a record on a second lease after each election in etcd, until the term has ended and
+// the work under it has had time to stop. put returns the operations that attach the record to that lease. It must not
+// block, and its operations may be applied more than once. Call UseHoldover at most once.
+//
+// Not stable: this is for Tenure's own packages, and may change or be removed in any release.
+func (t *Term) UseHoldover(put func(holdover clientv3.LeaseID) []clientv3.Op) {
+	t.holdoverWanted <- put
+}
+
+// keepHoldover renews the term's holdover, or puts one if this Raft term needs it. It sends the requests in the
+// background.
+func (r *renewer) keepHoldover(ctx context.Context, sending *sync.WaitGroup, raftTerm uint64) {
+	put := r.putHoldover
+	if put == nil || raftTerm == r.term.grantedIn {
+		return
+	}
+
+	if h := r.holdover; h != nil && h.raftTerm == raftTerm && !h.isLost.Load() {
+		sending.Go(func() { r.k.renewHoldover(ctx, h) })
+		return
+	}
+
+	h := &holdover{term: r.term, raftTerm: raftTerm}
+	r.holdover = h
+	obsolete := r.k.holdoversWhere(func(other *holdover) bool { return other.term == h.term })
+
+	sending.Go(func() {
+		err := r.k.placeHoldover(ctx, h, put)
+		r.logPlaced(ctx, h, err)
+
+		// Until the new holdover exists, the previous one still protects against the leaders before its own.
+		if err != nil {
+			h.isLost.Store(true)
+			obsolete = r.k.holdoversWhere(func(other *holdover) bool { return other == h })
+		}
+
+		for _, id := range obsolete {
+			_ = r.k.revoke(ctx, id, maxAttemptTimeout) // Otherwise it expires.
+		}
+	})
+}
+
+// placeHoldover grants the holdover's lease and puts its record.
+func (k *Keeper) placeHoldover(ctx context.Context, h *holdover, put func(clientv3.LeaseID) []clientv3.Op) error {
+	// etcd can be out of space for hours, so one attempt for each renewal is enough.
+	isRetriable := func(err error) bool { return etcdrpc.IsTransient(err) && !errors.Is(err, tenure.ErrNoSpace) }
+	wait := retry.NewBackoff(grantMinBackoff, grantMaxBackoff)
+
+	// Copies get around a hung node, such as the frozen leader itself. So each attempt can have the longest timeout, and a
+	// busy etcd gets no retries of writes that it is about to apply.
+	return persistWithLatency(ctx, maxAttemptTimeout, wait, func(ctx context.Context) error {
+		if h.id() == clientv3.NoLease {
+			id, err := k.etcd.grantWithCopies(ctx, h.term.ttl)
+			if err != nil {
+				return err
+			}
+
+			h.lease.Store(int64(id))
+			k.addHoldover(h)
+		}
+
+		return k.etcd.writeWithCopies(ctx, put(h.id()), h.term.ttl)
+	}, isRetriable)
+}
+
+// logPlaced logs the result of placeHoldover. Of several failures in a row, it logs only the first.
+func (r *renewer) logPlaced(ctx context.Context, h *holdover, err error) {
+	switch {
+	case err == nil:
+		r.holdoverFails.Store(false)
+		r.k.log.Info("holdover put after an election in etcd", leaseID(h.term.id), zap.Uint64("raft_term", h.raftTerm))
+	case ctx.Err() != nil, errors.Is(err, tenure.ErrLeaseGone):
+		// The term has ended, or the next renewal finds out which of the two leases is gone.
+	case !r.holdoverFails.Swap(true):
+		r.k.log.Warn("holdover not put after an election in etcd (will retry)", leaseID(h.term.id), zap.Error(err))
+	}
+}
+
+// renewHoldover sends one renewal. It needs no confirmation, because trust does not depend on it.
+func (k *Keeper) renewHoldover(ctx context.Context, h *holdover) {
+	if h.id() == clientv3.NoLease {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, h.term.expiryFor(0))
+	defer cancel()
+
+	response, _, err := k.etcd.keepAlive(ctx, h.id(), h.term.slack())
+	if err == nil && response.GetTTL() <= 0 {
+		h.isLost.Store(true)
+	}
+}
+
+// addHoldover adds a holdover whose lease has been granted to the keeper's list. [Keeper.removeLease] removes it.
+func (k *Keeper) addHoldover(h *holdover) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.holdovers = append(k.holdovers, h)
+}
+
+// holdoversWhere returns the leases of the matching holdovers that may still exist.
+func (k *Keeper) holdoversWhere(match func(*holdover) bool) (ids []clientv3.LeaseID) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	for _, h := range k.holdovers {
+		if match(h) {
+			ids = append(ids, h.id())
+		}
+	}
+
+	return ids
+}
+
+// holdoversExcept returns the leases of all holdovers, except those of the term with the lease keep.
+func (k *Keeper) holdoversExcept(keep clientv3.LeaseID) []clientv3.LeaseID {
+	return k.holdoversWhere(func(h *holdover) bool { return h.term.id != keep })
+}
