@@ -25,14 +25,14 @@ func TestClaim_DenialDoesNotEndMember(t *testing.T) {
 		trusted := &trust{termCtx: rc.env.lifetime}
 
 		// etcd denies claims for as long as Alive tolerates that.
-		rc.claimsCompleted(trusted, nil, nil, tenure.ErrPermissionDenied)
+		rc.claimsCompleted(claimedMsg{trust: trusted, err: tenure.ErrPermissionDenied})
 		<-time.After(authfail.Limit)
-		rc.claimsCompleted(trusted, nil, nil, tenure.ErrPermissionDenied)
+		rc.claimsCompleted(claimedMsg{trust: trusted, err: tenure.ErrPermissionDenied})
 		require.NoError(t, rc.loop.fatal)
 		require.ErrorIs(t, m.Alive(t.Context()), tenure.ErrPermissionDenied)
 
 		// The role is fixed, and a claim wins.
-		rc.claimsCompleted(trusted, nil, []*etcdstore.Claim{{}}, nil)
+		rc.claimsCompleted(claimedMsg{trust: trusted, won: []*etcdstore.Claim{{}}})
 		require.NoError(t, m.Alive(t.Context()))
 	})
 }

@@ -42,13 +42,14 @@ func (t *trust) err() error {
 
 // followTrust tells the loop when each period of trust begins and ends, until ctx is canceled or the keeper is closed.
 // It returns the reason.
-func followTrust(ctx context.Context, keeper *lease.Keeper, to *loop) error {
+func followTrust(ctx context.Context, e *env, to *loop) error {
 	for {
-		term, err := keeper.Term(ctx)
+		term, err := e.records.Session.Keeper.Term(ctx)
 		if err != nil {
 			return fmt.Errorf("waiting for a lease: %w", err)
 		}
 
+		e.records.UseHoldover(term, e.group, e.options.OwnerID)
 		followTerm(ctx, term, to)
 	}
 }

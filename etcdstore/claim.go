@@ -51,7 +51,7 @@ func (a *attempt) transaction(leaseID clientv3.LeaseID) txn.Cond {
 
 	claim := txn.Cond{
 		If:   append([]clientv3.Cmp{isExpected}, isNotPaused...),
-		Then: []clientv3.Op{putOwnership, getCheckpoint},
+		Then: append([]clientv3.Op{putOwnership, getCheckpoint}, a.listHoldovers...),
 		Else: func() []clientv3.Op { return reads },
 	}
 
@@ -83,6 +83,7 @@ type attempt struct {
 	pauseKey      string // "" if the caller ignores pauses
 	id            string // the record's ClaimID, by which the store recognizes it
 	plan          claimPlan
+	listHoldovers []clientv3.Op // only in the last attempt of a member's batch
 
 	// What has become of it. Only [Store.complete] and [rejectKept] change this.
 	outcome  attemptOutcome
@@ -175,6 +176,13 @@ func (s *Store) claimUnderLease(
 	defer releaseTerm()
 
 	attempts := s.newAttempts(wanted, options)
+
+	// A member calls AwaitFormerOwners next. If that had to read the holdovers, each handover would take a further round
+	// trip.
+	if s.session.IsManaged() && len(attempts) > 0 {
+		attempts[len(attempts)-1].listHoldovers = []clientv3.Op{s.listHoldovers(wanted[0].Group)}
+	}
+
 	for pending := attempts; len(pending) > 0; {
 		var again []*attempt
 		for i, result := range s.sendClaims(ctx, term, pending) {

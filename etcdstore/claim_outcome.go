@@ -19,6 +19,8 @@ type claimResponse struct {
 	won      int64 // the ModRevision of its record; 0 if it has lost
 	replaced int64 // the ModRevision of the record that it replaced; 0 if there was none or it is unknown
 
+	holdovers holdoverListing // zero unless it has listed them
+
 	// If it has lost:
 	found    *mvccpb.KeyValue // the record that it found instead; nil if there was none
 	isPaused bool
@@ -68,6 +70,10 @@ func (s *Store) responseTo(a *attempt, term *lease.Term, result txn.Result) (cla
 	if outcome.Succeeded {
 		response.won = result.Revision
 		response.replaced = replaced
+
+		if a.listHoldovers != nil {
+			response.holdovers = holdoverListing{kvs: outcome.Responses[2].GetResponseRange().GetKvs(), revision: result.Revision}
+		}
 
 		return response, nil
 	}
@@ -203,6 +209,7 @@ func (s *Store) newClaim(a *attempt, term *lease.Term, response claimResponse) *
 		checkpointKey: a.checkpointKey,
 		expected:      checkpointRevision,
 		origin:        origin{replaced: response.replaced, startRevision: checkpointRevision},
+		holdovers:     response.holdovers,
 	}
 
 	claim.record.ETag = record.FormatETag(response.won)

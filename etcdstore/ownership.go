@@ -30,6 +30,9 @@ type Claim struct {
 	startErr      error              // why it was corrupt
 	origin        origin
 
+	// holdovers is what the claim has listed, if it was the last of a member's batch (holdover.go). It never changes.
+	holdovers holdoverListing
+
 	ctx context.Context //nolint:containedctx // It is canceled when the claim ends.
 	end context.CancelCauseFunc
 

@@ -35,14 +35,10 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 		zap.Time("started_at", dead.record.StartedAt))
 
 	// The dead process may have died before it had revoked the lease of its own predecessor. If it had none, this is
-	// lease 0, which etcd reports as gone.
+	// lease 0.
 	replaced, _ := strconv.ParseInt(dead.record.Replaced, 16, 64)
 	for _, id := range []clientv3.LeaseID{dead.lease, clientv3.LeaseID(replaced)} {
-		_, err := txn.Retry(ctx, s.Session.Txn, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
-			return s.Session.Client.Revoke(ctx, id)
-		})
-
-		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
+		if err := s.revokeWithHoldovers(ctx, group, id); err != nil {
 			s.Session.Log.Warn("lease of a dead process not revoked, partitions stay owned until it expires",
 				zap.String("lease", fmt.Sprintf("%x", int64(id))), zap.Error(err))
 			return
@@ -51,6 +47,31 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 
 	s.revokeDeadPlanner(ctx, group, dead.record.OwnerID)
 	identity.ForgetLock(dead.record.Lock)
+}
+
+// revokeWithHoldovers revokes a member's lease, and before that its holdovers. Otherwise all claims in the group would
+// wait until those have expired.
+func (s *Store) revokeWithHoldovers(ctx context.Context, group tenure.Group, member clientv3.LeaseID) error {
+	if member == clientv3.NoLease {
+		return nil
+	}
+
+	holdovers, err := s.holdoverLeases(ctx, group, member)
+	if err != nil {
+		return err
+	}
+
+	for _, id := range append(holdovers, member) {
+		_, err := txn.Retry(ctx, s.Session.Txn, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
+			return s.Session.Client.Revoke(ctx, id)
+		})
+
+		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // revokeDeadPlanner revokes the planner's lease if the planner is a dead process with this owner id, so that a member

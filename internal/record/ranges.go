@@ -5,11 +5,11 @@ import "github.com/tenure-go/tenure"
 // A request to etcd selects one contiguous range of keys. So the kinds are named such that those which a reader needs
 // are neighbors, and those which change often or are numerous lie outside:
 //
-//	assignment, checkpoint           in no range
-//	control, grace, member           PlannerRange, MembershipRange and LeasedRange
-//	ownership, planner, processor    MembershipRange and LeasedRange
-//	report/failure, report/lag       LeasedRange
-//	skipped                          in no range
+//	assignment, checkpoint              in no range
+//	control, grace, holdover, member    PlannerRange, MembershipRange and LeasedRange
+//	ownership, planner, processor       MembershipRange and LeasedRange
+//	report/failure, report/lag          LeasedRange
+//	skipped                             in no range
 //
 // This file has all ranges that span several kinds, apart from that of a whole group. Each includes from, and excludes
 // to.

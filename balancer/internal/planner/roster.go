@@ -66,13 +66,19 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 
 	// The partitions of members that have left are reassigned immediately, unless a grace reserves them. An operator who
 	// knows that a member will not return can drain it.
+	//
+	// A holdover reserves them too. No other member could start them before it is gone, and if etcd has revoked the lease
+	// of a live member, that member is back by then.
+	heldOver := p.view.HeldOver()
+
 	var left []string
 	for id := range p.assignments {
 		if _, hasRecord := p.view.Members[id]; hasRecord {
 			continue
 		}
 
-		if _, isDrained := p.view.Controls.Drained[id]; p.view.Graces[id] && !isDrained {
+		isReserved := p.view.Graces[id] || heldOver[id]
+		if _, isDrained := p.view.Controls.Drained[id]; isReserved && !isDrained {
 			members.absent[id] = true
 		} else {
 			left = append(left, id)

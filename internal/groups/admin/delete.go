@@ -114,7 +114,7 @@ func isInUse(s *groups.Snapshot) bool {
 		}
 	}
 
-	return len(s.Members)+len(s.Graces) > 0
+	return len(s.Members)+len(s.Graces)+len(s.Holdovers) > 0
 }
 
 // DeleteOwnerships takes partitions away from their owners. Members notice immediately. It skips ownerships that have
