@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/identity"
@@ -42,5 +43,22 @@ func TestMember_WaitsForLeaseOfDeadMember(t *testing.T) {
 
 		// After that, the new member gets all partitions.
 		f.awaitOwned("a", 8)
+	})
+}
+
+// A restarted process revokes its dead predecessor's holdover too. Otherwise it would wait for that to expire.
+func TestHoldover_OfDeadMemberIsRevoked(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		// The kernel closes the lock file of a process that dies.
+		lock, err := identity.AcquireLock()
+		require.NoError(t, err)
+		defer lock.Release()
+		require.NoError(t, lock.File().Close())
+
+		dead := groups.MemberRecord{OwnerID: "a", Instance: "1", StartedAt: time.Now(), Lock: lock.Name()}
+		first, _ := f.putHoldover("a")
+		f.put("member", "a", string(record.Encode(dead)), clientv3.WithLease(first))
+
+		f.awaitHandlerOf("a")
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
@@ -50,6 +51,7 @@ func etcdNodeFaults() []fault {
 		return func() { w.etcd.Resume(i) }
 	}
 	pauseLeader := func(w *testbed, i int) func() {
+		w.grantBystanders()
 		resume := pause(w, i)
 		return func() {
 			w.noteLeaderResumed()
@@ -351,7 +353,7 @@ func (w *testbed) healPeers() {
 	w.eachPeer(func(p *faultproxy.Proxy) { p.Heal(faultproxy.DeliverHeld) })
 	for i := range w.leaderResumed {
 		if span := &w.leaderResumed[i]; span.To+ttl >= w.peersCutSince {
-			span.To = member.Now()
+			span.To = max(span.To, member.Now())
 		}
 	}
 	w.peersCutSince = math.MaxInt64
@@ -363,9 +365,42 @@ func (w *testbed) cutPeer(cut func(*faultproxy.Proxy), peer *faultproxy.Proxy) {
 	cut(peer)
 }
 
+// A leader that resumes revokes leases in the order of their expiry, firstWave at a time. If those requests are lost, the
+// others follow after etcd's request timeout, which is 5 s plus two election timeouts.
+const (
+	firstWave  = 16
+	secondWave = 6*time.Second + ttl/2
+)
+
+// grantBystanders grants leases that expire before those of the members. If there are enough of them, the members' leases
+// are in the second wave.
+func (w *testbed) grantBystanders() {
+	count := w.random.IntN(2 * firstWave)
+
+	// etcd may have other faults.
+	_ = w.try(func(ctx context.Context) error {
+		var granting errgroup.Group
+		for range count {
+			granting.Go(func() error {
+				_, err := w.client.Grant(ctx, 1)
+				return err
+			})
+		}
+
+		return granting.Wait()
+	})
+}
+
 // noteLeaderResumed records that a paused leader resumes.
 func (w *testbed) noteLeaderResumed() {
-	w.leaderResumed = append(w.leaderResumed, checker.Interval{From: member.Now(), To: member.Now()})
+	w.leaderResumed = append(w.leaderResumed, checker.Interval{From: member.Now(), To: member.Now() + secondWave})
+}
+
+// awaitSecondWave waits until no leader that has resumed can revoke a lease any more.
+func (w *testbed) awaitSecondWave() {
+	for _, span := range w.leaderResumed {
+		sleep(w.t, span.To-member.Now())
+	}
 }
 
 // confirmRevocations repeats revocations that got no response. After that, no delayed copy can have an effect.

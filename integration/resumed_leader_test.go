@@ -22,7 +22,7 @@ import (
 
 // TestResumedLeaders counts how often etcd revokes leases early. It pauses etcd's leader for longer than the TTL and
 // renews leases with its successor, confirming each renewal with a read in the same Raft term. Then the former leader
-// resumes. The test does not use Tenure: it shows why guarantee G2 has an exception.
+// resumes. The test does not use Tenure: it shows why guarantee G2 needs holdovers.
 func TestResumedLeaders(t *testing.T) {
 	testkit.SkipUnlessSoak(t) // A trial takes six seconds.
 	trials := testkit.SoakTrials(t, 1)

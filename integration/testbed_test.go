@@ -224,6 +224,7 @@ func (w *testbed) healAll() {
 		w.heal(w.activeKeys()[0])
 	}
 	w.confirmRevocations()
+	w.awaitSecondWave()
 	w.removeControls()
 	w.sendToMembers(member.NeverFail) // A handler that fails again would restart up to a minute later.
 	defer w.sendToMembers(member.Recover)

@@ -27,7 +27,7 @@ func edit(of, file, before, after string) build.Edit {
 // All returns all defects.
 func All() []Defect {
 	byArea := slices.Concat(
-		concurrency(), loops(), outages(), starts(), ends(), exactlyOnce(), jobs(),
+		concurrency(), loops(), outages(), formerLeaders(), starts(), ends(), exactlyOnce(), jobs(),
 		planning(), checks(), directories(), gateway(),
 	)
 
@@ -39,12 +39,12 @@ func All() []Defect {
 			edit("lease", "term.go", `return sent + t.ttl - t.margin`, `return sent + t.ttl`),
 		}, Finder{"lease", "TestTrust_IsDatedFromSendOfRenewal"}},
 		{"Renewals are not confirmed by a linearizable read", []build.Edit{
-			edit("lease", "renew.go", `	minRevision, _ := k.cluster.latest()
-	read, err`, `	if err == nil {
+			edit("lease", "renew.go", `	reads, observe := k.reads()
+`, `	if err == nil {
 		return renewed, nil
 	}
-	minRevision, _ := k.cluster.latest()
-	read, err`),
+	reads, observe := k.reads()
+`),
 		}, simulation},
 		{"When trust ends, only a timer cancels a handler's context, not the handler's own check", []build.Edit{
 			edit("balancer/internal/runstate", "run.go", `		c.run.end(err)

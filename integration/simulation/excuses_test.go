@@ -47,6 +47,10 @@ var (
 	limitLastBounds  = limit{"bounds at the end", "INTERNALS.md", "for those that have passed it, for up to 30 s"}
 	limitNewList     = limit{"changed list", "docs/design.md", "in the moment before the planner has seen a change"}
 	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
+
+	// What a holdover does not cover.
+	limitOtherOwners  = limit{"other owners", "docs/design.md", "SDK Processors and other programs do not wait"}
+	limitLateHoldover = limit{"late holdover", "docs/design.md", "The holdover can come too late"}
 )
 
 // mayForget reports whether a crash, a fault of etcd or an operator came before an outcome had to be stored. That is

@@ -114,6 +114,11 @@ func (m *member) beginCall(ctx context.Context, p *partition, token int64) *call
 	c.noCallStartsWithoutTrust()
 	c.barredPartitionsDoNotStart()
 
+	if p.called == nil || token > p.called.token {
+		p.callsEndBeforeTakeover(m, token, func(*member) bool { return false })
+		p.called = c
+	}
+
 	m.process.w.result.Calls++
 	p.calls = append(p.calls, c)
 

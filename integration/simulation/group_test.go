@@ -104,6 +104,7 @@ type partition struct {
 	takenAway spans // by an operator
 	editedAt  int64 // the revision of the snapshot from which an operator has last changed its checkpoint
 	calls     []*call
+	called    *call // the latest one with the highest token, even if it has ended; or nil
 
 	// One of these is set, or none.
 	log  *eventLog
@@ -457,7 +458,7 @@ func (p *partition) ownerChanged(kv *mvccpb.KeyValue) {
 		}
 
 		p.lastOwner = p.owner
-		p.callsEndBeforeTakeover()
+		p.callsEndBeforeTakeover(p.owner, p.token, (*member).isHeldOver)
 
 	case next != nil && !p.isPaused():
 		h := &handover{to: next, releasedAt: w.now(), took: tick, wasAwaited: p.isAwaited()}

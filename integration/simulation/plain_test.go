@@ -178,6 +178,7 @@ func (r *recorded) checkHistory() {
 	recording.Revoked = make(map[string][]checker.Interval)
 	recording.Left = make(map[string]bool)
 	recording.NoSpace = intervalsOf(w.noSpace)
+	recording.LeaderResumed = intervalsOf(w.earlyRevocations)
 	for _, p := range w.processes {
 		recording.Revoked[p.name] = append(recording.Revoked[p.name], intervalsOf(p.revoked)...)
 		recording.Left[p.name] = recording.Left[p.name] || (!p.isDead() && p.stoppedAt < w.healedAt)

@@ -88,6 +88,7 @@ type process struct {
 	suspended spans
 	revoked   spans // when another client has taken its partitions
 	unaware   spans // until it must have noticed that
+	lostEarly spans // while it may trust a lease that a former leader has revoked
 }
 
 type processState int

@@ -14,7 +14,8 @@ import (
 // A processor without a rival never has to close a reader: no listing, claim or checkpoint says that the partition is
 // lost. The write of a rival may reach the model after the result that it has caused, so this is called later.
 func (pr *processor) readersCloseOnlyForRivals(p *partition, cause error) {
-	pr.m.expectf(pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute), "it has lost %v: %v", p, cause)
+	isExcused := pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute) || pr.m.mayBeUnaware()
+	pr.m.expectf(isExcused, "it has lost %v: %v", p, cause)
 }
 
 // Rejected checkpoints aside, a call fails only if its context is canceled, or etcd is full.

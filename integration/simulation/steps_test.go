@@ -389,21 +389,6 @@ func (w *world) disturbAll(length time.Duration) {
 	w.unsettle(length + aftermath)
 }
 
-// moveLeader replaces etcd's leader. The former one keeps responding to the renewals of some processes.
-func (w *world) moveLeader(s step) {
-	var links []*etcdsim.Link
-	for _, p := range w.liveProcesses() {
-		if w.random.IntN(6) < s.N {
-			links = append(links, p.link)
-		}
-	}
-
-	const election = 2 * time.Second
-	w.disturbAll(election + s.For.get())
-	w.etcd.MoveLeader(s.For.get(), links...)
-	w.sleep(election + s.For.get())
-}
-
 func (w *world) runOutOfSpace(s step) {
 	w.disturbAll(s.For.get())
 	w.noSpace.add(w.now(), s.For.get())
@@ -426,6 +411,7 @@ func (w *world) slowEtcd(s step) {
 	defer func() { w.isSlow = false }()
 
 	w.disturbAll(s.For.get())
+	w.slowness.add(w.now(), s.For.get()+aftermath)
 	w.etcd.SetCapacity(etcdsim.Capacity{CPUs: 0.05 / float64(1+s.N*s.N), Sync: w.upTo(300 * time.Millisecond)})
 	w.sleep(s.For.get())
 	w.etcd.SetCapacity(etcdsim.Capacity{CPUs: 4})

@@ -65,6 +65,10 @@ type world struct {
 	isSlow     bool  // Other clients use most of etcd's CPU.
 	rolledBack spans // by restores of etcd
 	outOfSpace int   // steps
+	slowness   spans // while requests may be queued up
+
+	elections        spans // in etcd
+	earlyRevocations spans // by its former leaders
 
 	// Partitions may move until these times, because of members, controls and etcd, and because of checks.
 	unsettledUntil, healthUnsettledUntil time.Duration

@@ -15,6 +15,7 @@ const (
 	Assignment = "assignment"
 	Checkpoint = "checkpoint"
 	Failure    = "failure" // after "report/"
+	Holdover   = "holdover"
 	Ownership  = "ownership"
 )
 

@@ -2,7 +2,9 @@ package checker
 
 import (
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
@@ -123,7 +125,7 @@ func (p *partition) checkOwners() {
 // trust.
 func (p *partition) checkHandlers() {
 	for _, overlap := range Overlaps(p.tenures) {
-		if !p.wasRevoked(overlap) {
+		if !p.wasRevoked(overlap) && !p.wasExposed(overlap) {
 			p.foundf(NoOverlap, "%v", overlap)
 		}
 	}
@@ -149,8 +151,8 @@ func (p *partition) checkTrust() {
 		if t.Drained != nil && t.Drained.At <= another.Received {
 			continue // It released the partition without a checkpoint, and got no response.
 		}
-		if another.OwnerID == t.Member ||
-			p.wasRevoked(Overlap{t, &Tenure{Begin: another.Received, Fence: another.Revision}}) {
+		claimed := Overlap{t, &Tenure{Begin: another.Received, Fence: another.Revision}}
+		if another.OwnerID == t.Member || p.wasRevoked(claimed) || p.follows(claimed, p.run.LeaderResumed) {
 			continue
 		}
 		for _, r := range t.Events {
@@ -194,15 +196,51 @@ func Overlaps(tenures []*Tenure) (found []Overlap) {
 	return found
 }
 
-// wasRevoked reports whether the first of two owners may not have noticed yet that its lease had been revoked. It may
-// have begun its first event after the second owner did.
-func (p *partition) wasRevoked(o Overlap) bool {
-	loser, winner := o.Earlier, o.Later
-	if winner.Fence < loser.Fence {
-		loser, winner = winner, loser
+// byFence returns the tenure that has lost the partition, and the one that has won it. The loser may have begun its first
+// event after the winner did.
+func (o Overlap) byFence() (loser, winner *Tenure) {
+	if o.Later.Fence < o.Earlier.Fence {
+		return o.Later, o.Earlier
 	}
-	recent := func(at Interval) bool { return at.From <= winner.Begin && winner.Begin-p.run.TTL <= at.To }
-	return slices.ContainsFunc(p.run.Revoked[loser.Member], recent) || slices.ContainsFunc(p.run.LeaderResumed, recent)
+
+	return o.Earlier, o.Later
+}
+
+// follows reports whether the second of two owners began so soon after a revocation that the first may not have noticed.
+func (p *partition) follows(o Overlap, revocations []Interval) bool {
+	_, winner := o.byFence()
+
+	return slices.ContainsFunc(revocations, func(at Interval) bool {
+		return at.From <= winner.Begin && winner.Begin-p.run.TTL <= at.To
+	})
+}
+
+// wasRevoked reports whether another client had just revoked the lease of the first of two owners.
+func (p *partition) wasRevoked(o Overlap) bool {
+	loser, _ := o.byFence()
+	return p.follows(o, p.run.Revoked[loser.Member])
+}
+
+// wasExposed reports whether a former leader may have revoked the lease of the first of two owners while that had no
+// holdover.
+func (p *partition) wasExposed(o Overlap) bool {
+	loser, _ := o.byFence()
+	end := slices.IndexFunc(p.changes, func(c Change) bool { return c.Kind == Ownership && c.Revision > loser.Fence })
+
+	return end >= 0 && p.follows(o, p.run.LeaderResumed) && !p.hasHoldover(loser.Member, p.changes[end].Revision)
+}
+
+// hasHoldover reports whether a member has a holdover after a revision.
+func (p *partition) hasHoldover(member string, revision int64) bool {
+	holdovers := make(map[string]bool)
+	for _, c := range p.run.Changes {
+		// An anchor's name has no dot.
+		if c.Kind == Holdover && c.Revision <= revision && strings.Contains(c.Partition, ".") {
+			holdovers[c.Partition] = !c.Deleted && c.OwnerID == member
+		}
+	}
+
+	return slices.Contains(slices.Collect(maps.Values(holdovers)), true)
 }
 
 // Untrusted returns the events that began after trust had ended.

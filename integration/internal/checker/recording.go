@@ -26,7 +26,8 @@ type Recording struct {
 
 	// LeaderResumed lists the intervals in which a paused etcd leader resumed. It may revoke leases even though clients
 	// renewed them with its successor; etcd 3.7.3 does so in a quarter of the cases. An interval ends when none of its
-	// requests can still arrive.
+	// requests can still arrive. Another member can then own a partition early, but handlers may overlap only if the
+	// former owner has no holdover.
 	LeaderResumed []Interval
 
 	// Killed lists the intervals in which members were killed. They may handle events until the signal arrives. A

@@ -3,8 +3,8 @@
 // including their retries.
 //
 // There is only one copy of the data, so etcd nodes never disagree. The package simulates what clients would observe if
-// they did: the leader changes, and a former leader that was paused keeps responding to lease renewals. All delays are
-// derived from a seed.
+// they did: the leader changes, and a former leader that was paused keeps responding to lease renewals, or revokes
+// leases that are in use (see [FormerLeader]). All delays are derived from a seed.
 //
 // # Connections
 //

@@ -3,6 +3,7 @@ package etcdsim
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -154,12 +155,14 @@ func (e *Etcd) Start() {
 }
 
 // MoveLeader triggers a leader election, during which requests wait. Until stale has passed after the election, the
-// former leader keeps responding to lease renewals on the given links and on links passed to earlier calls.
-func (e *Etcd) MoveLeader(stale time.Duration, links ...*Link) {
+// former leader keeps responding to lease renewals on the given links and on links passed to earlier calls. It
+// revokes no lease unless the caller makes it.
+func (e *Etcd) MoveLeader(stale time.Duration, links ...*Link) *FormerLeader {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	former := e.freezeLeader()
 	if e.electing {
-		return
+		return former
 	}
 	e.electing, e.staleRaftTerm = true, e.raftTerm
 	e.lessor.Demote()
@@ -176,6 +179,7 @@ func (e *Etcd) MoveLeader(stale time.Duration, links ...*Link) {
 		}
 		e.waitingForLeader = nil
 	})
+	return former
 }
 
 // StopFormerLeader makes the former leader stop responding to lease renewals.
@@ -214,6 +218,16 @@ func (e *Etcd) LeaseOf(key string) int64 {
 	return int64(e.lessor.GetLease(lease.LeaseItem{Key: key}))
 }
 
+// Leases returns the IDs of all leases, in ascending order.
+func (e *Etcd) Leases() (ids []int64) {
+	for _, l := range e.lessor.Leases() {
+		ids = append(ids, int64(l.ID))
+	}
+
+	slices.Sort(ids)
+	return ids
+}
+
 // Value returns the value of a key, or nil if it does not exist.
 func (e *Etcd) Value(key string) []byte {
 	found, err := e.kv.Range(context.Background(), []byte(key), nil, mvcc.RangeOptions{})
@@ -227,8 +241,11 @@ func (e *Etcd) Value(key string) []byte {
 func (e *Etcd) Revoke(id int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	_ = e.lessor.Revoke(lease.LeaseID(id)) // fails only if the lease no longer exists
+	e.revoke(id)
 }
+
+// revoke revokes a lease, and reports whether it existed. The caller must hold mu.
+func (e *Etcd) revoke(id int64) bool { return e.lessor.Revoke(lease.LeaseID(id)) == nil }
 
 // expire revokes expired leases.
 func (e *Etcd) expire() {
