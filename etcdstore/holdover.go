@@ -129,7 +129,7 @@ func (s *Store) awaitHoldover(ctx context.Context, key string, ttl time.Duration
 		if isFirst {
 			holdover, _ := record.Decode[record.Holdover](found.Value)
 			s.session.Log.Info("waiting for the handlers of a member that has lost its lease",
-				zap.String("from", holdover.OwnerID), zap.String("key", key))
+				zap.String("former_owner", holdover.OwnerID), zap.String("key", key))
 		}
 
 		// If another client has deleted only the anchor, the member is well, and would renew its holdover forever.

@@ -31,8 +31,11 @@ type etcd interface {
 	// know it. In that case, the granted TTL is 0.
 	timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error)
 
-	// read performs linearizable reads at one revision. slack is as for keepAlive.
-	read(ctx context.Context, reads []clientv3.Op, slack time.Duration) (*clientv3.TxnResponse, error)
+	// read performs linearizable reads at one revision. slack is as for keepAlive. took is how long the copy that has
+	// succeeded took, so it does not include a wait for a hung node.
+	read(
+		ctx context.Context, reads []clientv3.Op, slack time.Duration,
+	) (response *clientv3.TxnResponse, took time.Duration, err error)
 
 	revoke(ctx context.Context, id clientv3.LeaseID) error
 
@@ -82,14 +85,17 @@ func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrant
 }
 
 // read uses the client's KV, which may add a prefix to each key. The user may not have access to any other key.
-func (r *requests) read(ctx context.Context, reads []clientv3.Op, slack time.Duration) (*clientv3.TxnResponse, error) {
+func (r *requests) read(
+	ctx context.Context, reads []clientv3.Op, slack time.Duration,
+) (*clientv3.TxnResponse, time.Duration, error) {
 	send := func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
 	}
 
 	if r.hedging.isReading.Swap(true) {
+		sent := time.Now()
 		response, err := send(ctx)
-		return response, r.failure(ctx, err)
+		return response, time.Since(sent), r.failure(ctx, err)
 	}
 
 	defer r.hedging.isReading.Store(false)
@@ -100,7 +106,7 @@ func (r *requests) read(ctx context.Context, reads []clientv3.Op, slack time.Dur
 		r.hedging.observeRead(took)
 	}
 
-	return response, r.failure(ctx, err)
+	return response, took, r.failure(ctx, err)
 }
 
 func (r *requests) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error) {

@@ -57,6 +57,7 @@ type fakeEtcd struct {
 
 	// Faults.
 	delay          func() time.Duration // of each request and each response
+	backlog        time.Duration        // for which reads wait in addition
 	silent         bool                 // all requests and responses are lost
 	dropped        requestKind          // requests and responses of this kind are lost
 	ignoreRenewals bool                 // a proxy responds to renewals, but does not forward them
@@ -349,7 +350,18 @@ func (f *fakeEtcd) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.Lea
 	return response, err
 }
 
-func (f *fakeEtcd) read(ctx context.Context, reads []clientv3.Op, _ time.Duration) (*clientv3.TxnResponse, error) {
+func (f *fakeEtcd) read(
+	ctx context.Context, reads []clientv3.Op, _ time.Duration,
+) (*clientv3.TxnResponse, time.Duration, error) {
+	sent := time.Now()
+
+	var backlog time.Duration
+	f.update(func() { backlog = f.backlog })
+
+	if backlog > 0 {
+		_ = retry.Sleep(ctx, backlog) // If ctx is canceled, the round trip fails.
+	}
+
 	header, err := f.roundTrip(ctx, readRequest, func() error {
 		for _, read := range reads {
 			f.keyReads[string(read.KeyBytes())]++
@@ -358,7 +370,7 @@ func (f *fakeEtcd) read(ctx context.Context, reads []clientv3.Op, _ time.Duratio
 		return nil
 	})
 
-	return &clientv3.TxnResponse{Header: header}, err
+	return &clientv3.TxnResponse{Header: header}, time.Since(sent), err
 }
 
 func (f *fakeEtcd) revoke(ctx context.Context, id clientv3.LeaseID) error {

@@ -58,7 +58,7 @@ func TestHedge_SparesSlowCluster(t *testing.T) {
 			var reading errgroup.Group
 			for range attempts {
 				reading.Go(func() error {
-					_, err := etcd.read(t.Context(), []clientv3.Op{clientv3.OpGet(testKey)}, 0)
+					_, _, err := etcd.read(t.Context(), []clientv3.Op{clientv3.OpGet(testKey)}, 0)
 					return err
 				})
 			}

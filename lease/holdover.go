@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -26,8 +27,8 @@ import (
 //  1. The holdover is renewed together with the first lease, so it lasts for as long as that is trusted. After a
 //     crash, both expire together.
 //  2. It is revoked once the work has stopped, and before the first lease, so an ordinary release delays no successor.
-//  3. Trust does not wait for it. Otherwise every election would stop the work wherever writes are slow, and elections
-//     are far more common than frozen leaders.
+//  3. Trust does not wait for it, and it yields to the renewals of other processes while etcd is busy. Otherwise an
+//     election would stop the work wherever writes are slow, and elections are far more common than frozen leaders.
 //  4. It stays until the term ends, or until another election requires a new one. A pause has no bound, and clients
 //     cannot see when a former leader has stopped revoking.
 //
@@ -54,16 +55,19 @@ func (t *Term) UseHoldover(put func(holdover clientv3.LeaseID) []clientv3.Op) {
 	t.holdoverWanted <- put
 }
 
-// keepHoldover renews the term's holdover, or puts one if this Raft term needs it. It sends the requests in the
-// background.
-func (r *renewer) keepHoldover(ctx context.Context, sending *sync.WaitGroup, raftTerm uint64) {
+// ensureHoldover puts a holdover in the background, if the current Raft term needs one and has none.
+//
+// That takes two requests, as does the renewal that is repeated for a new leader. So the holdover exists at about the
+// time when trust is extended.
+func (r *renewer) ensureHoldover(ctx context.Context, sending *sync.WaitGroup) {
 	put := r.putHoldover
+	_, raftTerm := r.k.cluster.latest()
 	if put == nil || raftTerm == r.term.grantedIn {
 		return
 	}
 
-	if h := r.holdover; h != nil && h.raftTerm == raftTerm && !h.isLost.Load() {
-		sending.Go(func() { r.k.renewHoldover(ctx, h) })
+	hasHoldover := r.holdover != nil && r.holdover.raftTerm == raftTerm && !r.holdover.isLost.Load()
+	if hasHoldover || r.postponesHoldover() {
 		return
 	}
 
@@ -85,6 +89,31 @@ func (r *renewer) keepHoldover(ctx context.Context, sending *sync.WaitGroup, raf
 			_ = r.k.revoke(ctx, id, maxAttemptTimeout) // Otherwise it expires.
 		}
 	})
+}
+
+// A new holdover waits while etcd is behind with its writes by more than TTL/backlogDivisor, and at least minBacklog.
+const (
+	backlogDivisor = 100
+	minBacklog     = 100 * time.Millisecond
+)
+
+// postponesHoldover reports whether a new holdover should wait, which it does for at most a TTL.
+//
+// After an election, a busy etcd has to catch up, and all its clients need a renewal soon. If each of them added two
+// writes to the backlog, their renewals would wait behind those.
+func (r *renewer) postponesHoldover() bool {
+	now := r.k.now()
+	if r.postponedAt == nil {
+		r.postponedAt = &now
+	}
+
+	isBehind := r.k.backlog.estimate() > max(minBacklog, r.term.ttl/backlogDivisor)
+	if isBehind && now < *r.postponedAt+r.term.ttl {
+		return true
+	}
+
+	r.postponedAt = nil
+	return false
 }
 
 // placeHoldover grants the holdover's lease and puts its record.
@@ -125,7 +154,7 @@ func (r *renewer) logPlaced(ctx context.Context, h *holdover, err error) {
 
 // renewHoldover sends one renewal. It needs no confirmation, because trust does not depend on it.
 func (k *Keeper) renewHoldover(ctx context.Context, h *holdover) {
-	if h.id() == clientv3.NoLease {
+	if h.id() == clientv3.NoLease || h.isLost.Load() {
 		return
 	}
 

@@ -125,3 +125,45 @@ func TestHoldover_LeavesNothingIfPutIsDenied(t *testing.T) {
 		require.Less(t, etcd.count(writeRequest), etcd.count(keepAliveRequest))
 	})
 }
+
+// The writes of a whole fleet would delay the renewals that it needs after an election.
+func TestHoldover_WaitsUntilEtcdHasCaughtUp(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		awaitTerm(t, etcd.startKeeper(t)).UseHoldover(putTestKey)
+
+		etcd.update(func() { etcd.backlog = 500 * time.Millisecond })
+		etcd.electLeader()
+		elapse(fakeTTL)
+		require.Zero(t, etcd.count(writeRequest))
+
+		// The next renewal shows that the backlog is gone.
+		etcd.update(func() { etcd.backlog = 0 })
+		elapse(fakeTTL / 2)
+		require.Equal(t, 1, etcd.count(writeRequest))
+	})
+}
+
+func TestHoldover_IsPutIfEtcdNeverCatchesUp(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		awaitTerm(t, etcd.startKeeper(t)).UseHoldover(putTestKey)
+
+		etcd.update(func() { etcd.backlog = 500 * time.Millisecond })
+		etcd.electLeader()
+
+		elapse(2 * fakeTTL)
+		require.Equal(t, 1, etcd.count(writeRequest))
+	})
+}
+
+// A distant etcd is not a busy one.
+func TestHoldover_DoesNotWaitOnSlowLink(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		etcd.delayMessages(200 * time.Millisecond)
+		awaitTerm(t, etcd.startKeeper(t)).UseHoldover(putTestKey)
+		elapse(fakeTTL)
+
+		etcd.electLeader()
+		elapse(fakeTTL * 2 / 3)
+		require.Equal(t, 1, etcd.count(writeRequest))
+	})
+}

@@ -72,6 +72,7 @@ type Keeper struct {
 
 	// What the keeper has observed. Each of these is safe for concurrent use.
 	cluster cluster
+	backlog backlog
 	meters  metrics.Lease
 	cpu     starvation.Meter
 
@@ -149,7 +150,7 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 // checkReadable returns an error if the client's user may not read the key that confirms renewals.
 func (k *Keeper) checkReadable(ctx context.Context) error {
 	err := persist(ctx, retry.NewBackoff(grantMinBackoff, grantMaxBackoff), func(ctx context.Context) error {
-		_, err := k.etcd.read(ctx, []clientv3.Op{clientv3.OpGet(k.readKey)}, 0)
+		_, _, err := k.etcd.read(ctx, []clientv3.Op{clientv3.OpGet(k.readKey)}, 0)
 		return err
 	}, retriableAtStart)
 

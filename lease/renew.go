@@ -81,6 +81,7 @@ type renewer struct {
 	// The second lease, see holdover.go.
 	putHoldover   func(clientv3.LeaseID) []clientv3.Op // nil until Term.UseHoldover is called
 	holdover      *holdover                            // the latest one; nil if none was needed yet
+	postponedAt   *time.Duration                       // since when a new one waits for etcd's backlog; or nil
 	holdoverFails atomic.Bool                          // the latest attempt to put one has failed; set by those attempts
 }
 
@@ -152,10 +153,15 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		case <-t.Done():
 		case result := <-r.results:
 			r.handleResult(result)
+
+			// The attempt may have revealed an election, or that etcd has caught up with its writes. After a failure, the
+			// holdover's requests would only fail too.
+			if result.err == nil || errors.Is(result.err, errLeaderMoved) {
+				r.ensureHoldover(ctx, &sending)
+			}
 		case r.putHoldover = <-t.holdoverWanted:
 			// The election may have happened before, and the work is about to start.
-			_, raftTerm := k.cluster.latest()
-			r.keepHoldover(ctx, &sending, raftTerm)
+			r.ensureHoldover(ctx, &sending)
 		case <-wake.C:
 		}
 	}
@@ -230,8 +236,9 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 	r.sentInRaftTerm = raftTerm
 	r.inFlight++
 
-	// A new holdover takes two requests, as the renewal does, so it exists at about the time when trust is extended.
-	r.keepHoldover(ctx, sending, raftTerm)
+	if h := r.holdover; h != nil {
+		sending.Go(func() { r.k.renewHoldover(ctx, h) })
+	}
 
 	sending.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.term.expiryFor(0))
@@ -255,6 +262,7 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 		return 0, err
 	}
 
+	keepAliveTook := k.now() - sent
 	renewed := sent
 	renewalRaftTerm := response.GetHeader().GetRaftTerm()
 	left := time.Duration(response.GetTTL()) * time.Second
@@ -281,10 +289,12 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 	// when it resumes, although its successor may already have expired the lease. A linearizable read needs a quorum, so
 	// it returns the successor's Raft term. Any read will do, so the dependent may choose the keys.
 	reads, observe := k.reads()
-	read, err := k.readLatest(ctx, t, reads)
+	read, readTook, err := k.readLatest(ctx, t, reads)
 	if err != nil {
 		return 0, err
 	}
+
+	k.backlog.observe(keepAliveTook, readTook)
 
 	// It is not enough to compare the renewal with the read. If a follower forwards the renewal to the old leader, and
 	// learns of the new one before the response arrives, it puts the new Raft term on the old leader's response, and the
@@ -309,14 +319,16 @@ func (k *Keeper) reads() (reads []clientv3.Op, observe func(*clientv3.TxnRespons
 }
 
 // readLatest performs linearizable reads, and records the cluster's revision and Raft term.
-func (k *Keeper) readLatest(ctx context.Context, t *Term, reads []clientv3.Op) (*clientv3.TxnResponse, error) {
+func (k *Keeper) readLatest(
+	ctx context.Context, t *Term, reads []clientv3.Op,
+) (read *clientv3.TxnResponse, took time.Duration, err error) {
 	minRevision, _ := k.cluster.latest()
-	read, err := k.etcd.read(ctx, reads, t.slack())
+	read, took, err = k.etcd.read(ctx, reads, t.slack())
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 
-	return read, k.cluster.observe(read.Header, true, minRevision)
+	return read, took, k.cluster.observe(read.Header, true, minRevision)
 }
 
 // lastRenewed uses the lease's remaining TTL to compute the earliest time at which it can have been renewed. It also
@@ -360,7 +372,7 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 // Raft term. A former leader with a stalled disk still responds, and lacks the leases that its successor has granted.
 func (k *Keeper) confirmGone(ctx context.Context, t *Term, reportedIn uint64) error {
 	reads, _ := k.reads()
-	read, err := k.readLatest(ctx, t, reads)
+	read, _, err := k.readLatest(ctx, t, reads)
 
 	switch {
 	case err != nil:
