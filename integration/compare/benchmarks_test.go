@@ -58,6 +58,7 @@ var cases = []benchmarkCase{
 	{"passwords", benchPasswords},
 	{"workers", benchWorkers},
 	{"crashes", benchCrashes},
+	{"frozen-leader", benchFrozenLeader},
 	{"gateway", benchGateway},
 	{"kafka", benchKafka},
 	{"kafka-static", benchKafkaStatic},
