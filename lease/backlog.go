@@ -5,12 +5,13 @@ import (
 	"time"
 )
 
-// backlog estimates how far etcd is behind with its writes. A slow link delays both requests of a renewal, but only the
-// read waits until those writes are applied. It is safe for concurrent use.
+// backlog estimates how far etcd is behind with its writes, from the time for which the read of a renewal has waited for
+// them. It is safe for concurrent use.
 type backlog struct {
-	mu        sync.Mutex
-	keepAlive time.Duration // how long the latest one took
-	latest    time.Duration
+	mu          sync.Mutex
+	keepAlive   time.Duration // how long the latest one took
+	fastestRead time.Duration // 0 before the first
+	latest      time.Duration
 }
 
 // observe records how long the two requests of a renewal took.
@@ -18,9 +19,20 @@ func (b *backlog) observe(keepAlive, read time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	// A keepalive that has waited for an election says nothing about the link, so the previous one counts too.
-	b.latest = read - min(keepAlive, b.keepAlive)
+	if b.fastestRead == 0 || read < b.fastestRead {
+		b.fastestRead = max(read, time.Nanosecond)
+	}
+
+	// A slow link to etcd delays the keepalive too. One that has waited for an election says nothing about the link, so the
+	// previous one also counts.
+	link := min(keepAlive, b.keepAlive)
 	b.keepAlive = keepAlive
+
+	// If etcd's nodes are far apart, every read is slow: it takes one round trip between them on the leader, and two on a
+	// follower.
+	distance := 2 * b.fastestRead
+
+	b.latest = read - max(link, distance)
 }
 
 func (b *backlog) estimate() time.Duration {

@@ -60,6 +60,7 @@ type fakeEtcd struct {
 	backlog        time.Duration        // for which reads wait in addition
 	silent         bool                 // all requests and responses are lost
 	dropped        requestKind          // requests and responses of this kind are lost
+	droppedLease   clientv3.LeaseID     // keepalives of this lease are lost
 	ignoreRenewals bool                 // a proxy responds to renewals, but does not forward them
 	intercept      func(requestKind, *pb.ResponseHeader) error
 
@@ -188,6 +189,7 @@ func (f *fakeEtcd) heal() {
 		f.delay = func() time.Duration { return 0 }
 		f.silent = false
 		f.dropped = ""
+		f.droppedLease = clientv3.NoLease
 		f.ignoreRenewals = false
 		f.intercept = nil
 	})
@@ -298,6 +300,14 @@ func (f *fakeEtcd) keepAlive(
 		f.maxInFlight = max(f.maxInFlight, f.inFlight)
 	})
 	defer f.update(func() { f.inFlight-- })
+
+	var isLost bool
+	f.update(func() { isLost = id == f.droppedLease })
+
+	if isLost {
+		<-ctx.Done()
+		return nil, f.viaProxy, etcdrpc.Classify(ctx.Err())
+	}
 
 	response := &pb.LeaseKeepAliveResponse{ID: int64(id)}
 	header, err := f.roundTrip(ctx, keepAliveRequest, func() error {

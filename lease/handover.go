@@ -22,6 +22,9 @@ const (
 	reclaimMaxBackoff = time.Second
 )
 
+// holdoverHeadStart is how long the revocation of a term's lease waits for that of its holdover.
+const holdoverHeadStart = 20 * time.Millisecond
+
 // Attach makes d the keeper's dependent. It returns [ErrInUse] if the keeper already has one, and [ErrKeeperClosed]
 // once Close has been called.
 //
@@ -111,11 +114,37 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID, latency t
 	ids := slices.DeleteFunc(slices.Clone(k.leases), func(id clientv3.LeaseID) bool { return id == keep })
 	k.mu.Unlock()
 
-	var problems []error
+	holdovers := k.holdoversExcept(keep)
+	if len(holdovers) == 0 {
+		return k.revokeEach(ctx, ids, latency)
+	}
 
-	// There are few leases, so they are revoked one after another. Holdovers go first, because successors would wait for
-	// one that has outlived its term's lease.
-	for _, id := range append(k.holdoversExcept(keep), ids...) {
+	// Successors would wait for a holdover that has outlived its term's lease, so holdovers go first. But on a slow etcd,
+	// there may not be enough time for one revocation after the other.
+	var holdoverErr error
+	revoked := make(chan struct{})
+
+	go func() {
+		defer close(revoked)
+
+		holdoverErr = k.revokeEach(ctx, holdovers, latency)
+	}()
+
+	select {
+	case <-revoked:
+	case <-time.After(holdoverHeadStart):
+	}
+
+	err := k.revokeEach(ctx, ids, latency)
+	<-revoked
+
+	return errors.Join(holdoverErr, err)
+}
+
+// revokeEach revokes leases. There is rarely more than one, so it does that one after another.
+func (k *Keeper) revokeEach(ctx context.Context, ids []clientv3.LeaseID, latency time.Duration) error {
+	var problems []error
+	for _, id := range ids {
 		if err := k.revoke(ctx, id, latency); err != nil {
 			problems = append(problems, fmt.Errorf("lease: revoke %x; its keys stay until it expires: %w", int64(id), err))
 		}

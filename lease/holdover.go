@@ -24,10 +24,10 @@ import (
 // The former leader cannot revoke a lease that it has never seen. So in each later Raft term, the keeper grants a second
 // lease, and puts one record on it: the holdover. Successors do not start while a holdover has outlived the first lease.
 //
-//  1. The holdover is renewed together with the first lease, so it lasts for as long as that is trusted. After a
-//     crash, both expire together.
-//  2. It is revoked once the work has stopped, and before the first lease, so an ordinary release delays no successor.
-//  3. Trust does not wait for it, and it yields to the renewals of other processes while etcd is busy. Otherwise an
+//  1. Both leases get their keepalives concurrently, and a renewal counts only if both have succeeded. So the holdover
+//     lasts for as long as the first lease is trusted, and after a crash, both expire together.
+//  2. It is revoked once the work has stopped, just before the first lease, so an ordinary release delays no successor.
+//  3. Trust does not wait for the grant and the put, and those yield to renewals while etcd is busy. Otherwise an
 //     election would stop the work wherever writes are slow, and elections are far more common than frozen leaders.
 //  4. It stays until the term ends, or until another election requires a new one. A pause has no bound, and clients
 //     cannot see when a former leader has stopped revoking.
@@ -79,9 +79,17 @@ func (r *renewer) ensureHoldover(ctx context.Context, sending *sync.WaitGroup) {
 		err := r.k.placeHoldover(ctx, h, put)
 		r.logPlaced(ctx, h, err)
 
-		// Until the new holdover exists, the previous one still protects against the leaders before its own.
 		if err != nil {
 			h.isLost.Store(true)
+		}
+
+		switch {
+		case errors.Is(err, tenure.ErrLeaseGone):
+			// An earlier copy of the put may have been applied before the first lease was revoked. Successors are then
+			// waiting for this holdover.
+			return
+		case err != nil:
+			// Until a new holdover exists, the previous one still protects against the leaders before its own.
 			obsolete = r.k.holdoversWhere(func(other *holdover) bool { return other == h })
 		}
 
@@ -152,19 +160,26 @@ func (r *renewer) logPlaced(ctx context.Context, h *holdover, err error) {
 	}
 }
 
-// renewHoldover sends one renewal. It needs no confirmation, because trust does not depend on it.
-func (k *Keeper) renewHoldover(ctx context.Context, h *holdover) {
-	if h.id() == clientv3.NoLease || h.isLost.Load() {
-		return
+// renewHoldover sends one keepalive for a holdover, which may be nil. It returns an error if the holdover exists, but may
+// not have been renewed.
+func (k *Keeper) renewHoldover(ctx context.Context, h *holdover) error {
+	if h == nil || h.id() == clientv3.NoLease || h.isLost.Load() {
+		return nil
 	}
-
-	ctx, cancel := context.WithTimeout(ctx, h.term.expiryFor(0))
-	defer cancel()
 
 	response, _, err := k.etcd.keepAlive(ctx, h.id(), h.term.slack())
-	if err == nil && response.GetTTL() <= 0 {
+	left := time.Duration(response.GetTTL()) * time.Second
+
+	switch {
+	case err != nil:
+		return err
+	case left <= 0:
 		h.isLost.Store(true)
+	case left < h.term.ttl:
+		return errNotRenewed
 	}
+
+	return nil
 }
 
 // addHoldover adds a holdover whose lease has been granted to the keeper's list. [Keeper.removeLease] removes it.

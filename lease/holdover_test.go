@@ -53,7 +53,7 @@ func TestHoldover_IsPutDespiteHungNode(t *testing.T) {
 	})
 }
 
-func TestHoldover_DoesNotDelayTrust(t *testing.T) {
+func TestHoldover_PutDoesNotDelayTrust(t *testing.T) {
 	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
 		term := awaitTerm(t, etcd.startKeeper(t))
 		term.UseHoldover(putTestKey)
@@ -64,6 +64,28 @@ func TestHoldover_DoesNotDelayTrust(t *testing.T) {
 		elapse(time.Minute)
 		require.NoError(t, term.Err())
 		require.Positive(t, etcd.count(writeRequest))
+	})
+}
+
+// The two keepalives can go to different etcd nodes, one of which may be the frozen leader.
+func TestHoldover_OutlastsTrust(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		term := awaitTerm(t, keeper)
+		term.UseHoldover(putTestKey)
+		etcd.electLeader()
+		elapse(fakeTTL)
+
+		// Only the holdover's keepalives are lost.
+		var expiry time.Time
+		second := keeper.holdoversExcept(clientv3.NoLease)[0]
+		etcd.update(func() {
+			etcd.droppedLease = second
+			expiry = etcd.expiries[second]
+		})
+
+		elapse(time.Until(expiry) - fakeMargin)
+		require.ErrorIs(t, term.Err(), tenure.ErrUnreachable)
 	})
 }
 
@@ -122,7 +144,7 @@ func TestHoldover_LeavesNothingIfPutIsDenied(t *testing.T) {
 		elapse(time.Minute)
 		require.NoError(t, term.Err())
 		require.Empty(t, keeper.holdoversExcept(clientv3.NoLease))
-		require.Less(t, etcd.count(writeRequest), etcd.count(keepAliveRequest))
+		require.LessOrEqual(t, etcd.count(writeRequest), etcd.count(readRequest))
 	})
 }
 
@@ -130,6 +152,7 @@ func TestHoldover_LeavesNothingIfPutIsDenied(t *testing.T) {
 func TestHoldover_WaitsUntilEtcdHasCaughtUp(t *testing.T) {
 	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
 		awaitTerm(t, etcd.startKeeper(t)).UseHoldover(putTestKey)
+		elapse(fakeTTL)
 
 		etcd.update(func() { etcd.backlog = 500 * time.Millisecond })
 		etcd.electLeader()
@@ -146,6 +169,7 @@ func TestHoldover_WaitsUntilEtcdHasCaughtUp(t *testing.T) {
 func TestHoldover_IsPutIfEtcdNeverCatchesUp(t *testing.T) {
 	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
 		awaitTerm(t, etcd.startKeeper(t)).UseHoldover(putTestKey)
+		elapse(fakeTTL)
 
 		etcd.update(func() { etcd.backlog = 500 * time.Millisecond })
 		etcd.electLeader()
@@ -165,5 +189,60 @@ func TestHoldover_DoesNotWaitOnSlowLink(t *testing.T) {
 		etcd.electLeader()
 		elapse(fakeTTL * 2 / 3)
 		require.Equal(t, 1, etcd.count(writeRequest))
+	})
+}
+
+// If etcd's nodes are far apart, each read takes longer than a keepalive, although etcd is idle.
+func TestHoldover_DoesNotWaitForDistantPeers(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		etcd.backlog = 130 * time.Millisecond
+		awaitTerm(t, etcd.startKeeper(t)).UseHoldover(putTestKey)
+		elapse(fakeTTL)
+
+		// After the election, the reads go to a follower.
+		etcd.update(func() { etcd.backlog *= 2 })
+		etcd.electLeader()
+		elapse(fakeTTL / 2)
+		require.Equal(t, 1, etcd.count(writeRequest))
+	})
+}
+
+// The put is applied, its response is lost, and the former leader revokes the first lease before the retry. Successors are
+// waiting for this holdover.
+func TestHoldover_StaysIfRetryFindsFirstLeaseGone(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		awaitTerm(t, keeper).UseHoldover(putTestKey)
+
+		etcd.onRequest(func(kind requestKind, _ *pb.ResponseHeader) error {
+			if kind == writeRequest {
+				return tenure.ErrLeaseGone
+			}
+
+			return nil
+		})
+		etcd.electLeader()
+
+		elapse(fakeTTL / 2)
+		require.Positive(t, etcd.count(writeRequest))
+		require.Zero(t, etcd.count(revokeRequest))
+	})
+}
+
+// Close has little time after a signal, which is not enough for two slow revocations, one after the other.
+func TestHoldover_IsRevokedConcurrentlyOnSlowEtcd(t *testing.T) {
+	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
+		keeper := etcd.startKeeper(t)
+		term := awaitTerm(t, keeper)
+		term.UseHoldover(putTestKey)
+		etcd.electLeader()
+		elapse(fakeTTL)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+		defer cancel()
+
+		etcd.delayMessages(450 * time.Millisecond)
+		require.NoError(t, keeper.Close(ctx))
+		require.False(t, etcd.hasLease(term))
 	})
 }

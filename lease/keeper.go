@@ -56,7 +56,8 @@ import (
 // Not guaranteed:
 //
 //   - That etcd keeps a lease it has renewed. A leader that was paused for over half the TTL may revoke such a lease
-//     when it resumes (docs/testing.md in the repository). The next renewal ends the term. Watch the keys that matter.
+//     when it resumes. The next renewal ends the term. Locks and the members of package balancer make their successors
+//     wait in that case, but your own keys have no such protection.
 //   - That your code stops before the lease expires. A process can be paused for any duration between checking Err and
 //     acting on it. Protect writes that must not happen after ownership is lost with a fence: a comparison in the same
 //     etcd transaction.

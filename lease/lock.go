@@ -76,7 +76,7 @@ func (l *Lock) Fence() clientv3.Cmp {
 // ctx limits both the wait and fn. To limit only the wait, set [LockOptions].MaxWait, or work with [Lock.Owned]. fn's
 // context is also canceled, with the cause [ErrLockLost], before the lease can expire, and within a second if an
 // operator deletes the lock's record or revokes its lease. A paused process can still overlap with the next holder: use
-// [Lock.Fence] or [Lock.FencingToken].
+// [Lock.Fence] or [Lock.FencingToken]. If fn is still running a tenth of the TTL after the loss, WithLock logs an error.
 //
 // If fn was called, WithLock returns its error. If the lock was lost before fn returned, the error also wraps
 // ErrLockLost, even if fn returned nil. If fn was not called, the error wraps:
@@ -93,7 +93,8 @@ func (l *Lock) Fence() clientv3.Cmp {
 // Each caller writes a record at key + "/" + its lease ID. This is the layout of "etcdctl lock" and etcd's concurrency
 // package, so they can share the lock. The client's user needs read and write permission for the prefix key + "/". All
 // other keys with that prefix are ignored and never changed, although WithLock may have to read them. Deleting the
-// whole prefix also deletes the records, and so takes the lock from its holder.
+// whole prefix also deletes the records, and so takes the lock from its holder. After an election in etcd, each caller
+// adds a second record, whose key continues with a dot and the ID of a second lease.
 func WithLock(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,

@@ -236,15 +236,22 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 	r.sentInRaftTerm = raftTerm
 	r.inFlight++
 
-	if h := r.holdover; h != nil {
-		sending.Go(func() { r.k.renewHoldover(ctx, h) })
-	}
+	holdover := r.holdover
 
 	sending.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.term.expiryFor(0))
 		defer cancel()
 
+		holdoverErr := make(chan error, 1)
+		sending.Go(func() { holdoverErr <- r.k.renewHoldover(ctx, holdover) })
+
+		// If the holdover's keepalive went to the frozen leader, and we were cut off before its copies, the holdover would
+		// expire while we trust the lease. One from before the latest election is no reason to delay an urgent renewal.
 		renewed, err := r.k.renewOnce(ctx, r.term, now, raftTerm)
+		if err == nil && holdover != nil && holdover.raftTerm == raftTerm {
+			err = <-holdoverErr
+		}
+
 		r.results <- attempt{sent: now, raftTerm: raftTerm, renewed: renewed, err: err}
 	})
 }

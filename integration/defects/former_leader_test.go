@@ -17,8 +17,11 @@ func formerLeaders() []Defect {
 			edit("etcdstore", "holdover.go", `range inForce(listing) {`, `range inForce(listing[:0]) {`),
 		}, members},
 		{"A holdover is not replaced after a second election", []build.Edit{
-			edit("lease", "holdover.go", `h.raftTerm == raftTerm && `, ``),
+			edit("lease", "holdover.go", `r.holdover.raftTerm == raftTerm && `, ``),
 		}, locks},
+		{"Trust is extended although the holdover was not renewed", []build.Edit{
+			edit("lease", "renew.go", `err = <-holdoverErr`, `_ = holdoverErr`),
+		}, Finder{"lease", "TestHoldover_OutlastsTrust"}},
 		{"A holdover is revoked before the handlers have stopped", []build.Edit{
 			edit("lease", "handover.go", `defaults.StopTimeout(t.ttl)-latency`, `0*defaults.StopTimeout(t.ttl)`),
 		}, members},
