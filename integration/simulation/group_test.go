@@ -506,7 +506,9 @@ func (m *member) hasLeft() bool { return m.isGone() && m.group.named(m.process.n
 
 // isGone reports whether the member's lease has ended for good.
 func (m *member) isGone() bool {
-	hasStopped := m.hasReturned || m.process.isDead() || m.isHung
+	// A member that stops no longer waits for OnEvent, so it keeps its lease while it drains.
+	isStuck := m.isHung && m.process.isLive()
+	hasStopped := m.hasReturned || m.process.isDead() || isStuck
 	return m.joinedAt > 0 && hasStopped && !m.hasRecord()
 }
 
