@@ -17,6 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Measures of etcd clients.
@@ -42,6 +43,25 @@ func startMembers(t *testing.T, a *apart, n int) (stop func()) {
 	awaitEven(t, a.client, 2*n, n)
 	awaitRest(t, a.client)
 	return g.end
+}
+
+// startMembersAndElect is startMembers, followed by a restart of etcd. That is an election, so each member puts a holdover.
+func startMembersAndElect(t *testing.T, a *apart, n int) (stop func()) {
+	t.Helper()
+	stop = startMembers(t, a, n)
+
+	a.etcd.Kill(0)
+	a.etcd.Restart(0)
+
+	// Each holdover comes with an anchor.
+	prefix := record.Keys{Prefix: record.DefaultPrefix}.Key(groupOf("scale"), record.KindHoldover, "")
+	require.Eventually(t, func() bool {
+		found, err := a.client.Get(t.Context(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+		return err == nil && found.Count == int64(2*n)
+	}, time.Minute, time.Second)
+
+	awaitRest(t, a.client)
+	return stop
 }
 
 // startBareClients starts clients that only keep a lease alive and read a key after each renewal, which is all that
@@ -135,13 +155,22 @@ func measureClients(t *testing.T, start startClients, n int, length time.Duratio
 
 // benchRest compares members at rest with bare clients.
 func benchRest(t *testing.T, m mode) figures {
+	return compareAtRest(t, m, startMembers, startBareClients)
+}
+
+// benchRestAfterElection compares members that have holdovers with members that have none.
+func benchRestAfterElection(t *testing.T, m mode) figures {
+	return compareAtRest(t, m, startMembersAndElect, startMembers)
+}
+
+func compareAtRest(t *testing.T, m mode, ours, baseline startClients) figures {
 	clients := func(start startClients) candidate {
 		return func(t *testing.T) measures {
 			return measureClients(t, start, pick(m, 400, 50), pick(m, 2*usualTTL, usualTTL/3))
 		}
 	}
 
-	s := interleave(t, m.longRounds(), clients(startMembers), clients(startBareClients))
+	s := interleave(t, m.longRounds(), clients(ours), clients(baseline))
 	return figures{
 		"etcd":     lessIsBetter(s[0][etcdTime], s[1][etcdTime]),
 		"clients":  lessIsBetter(s[0][clientsTime], s[1][clientsTime]),

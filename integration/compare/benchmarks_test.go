@@ -55,6 +55,7 @@ var cases = []benchmarkCase{
 	{"largest", benchLargest},
 	{"recovery", benchRecovery},
 	{"rest", benchRest},
+	{"holdovers", benchRestAfterElection},
 	{"passwords", benchPasswords},
 	{"workers", benchWorkers},
 	{"crashes", benchCrashes},

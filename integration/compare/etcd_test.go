@@ -18,6 +18,7 @@ import (
 
 // apart is a single-node etcd in a separate process, so that its CPU time can be measured apart from the members'.
 type apart struct {
+	etcd      *etcdtest.Processes
 	endpoints []string
 	client    *clientv3.Client
 	store     *groupstest.Store // without a lease
@@ -26,7 +27,7 @@ type apart struct {
 func newApart(t *testing.T, options ...etcdtest.Option) *apart {
 	t.Helper()
 	etcd := etcdtest.StartProcesses(t, 1, append([]etcdtest.Option{etcdtest.Defaults}, options...)...)
-	a := &apart{endpoints: etcd.Endpoints(), client: etcd.Client(t)}
+	a := &apart{etcd: etcd, endpoints: etcd.Endpoints(), client: etcd.Client(t)}
 	var err error
 	a.store, err = groupstest.New(a.client, nil, nil)
 	require.NoError(t, err)
