@@ -56,7 +56,7 @@ func TestHoldover_OfDeadMemberIsRevoked(t *testing.T) {
 		require.NoError(t, lock.File().Close())
 
 		dead := groups.MemberRecord{OwnerID: "a", Instance: "1", StartedAt: time.Now(), Lock: lock.Name()}
-		first, _ := f.putHoldover("a")
+		first := f.putHoldover("a")
 		f.put("member", "a", string(record.Encode(dead)), clientv3.WithLease(first))
 
 		f.awaitHandlerOf("a")

@@ -69,7 +69,7 @@ func TestHoldover_ReservesPartitions(t *testing.T) {
 // A member that waits for a holdover starts no handler, so it has no reason to finish the wait before it leaves.
 func TestHoldover_DoesNotDelayLeaving(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
-		first, _ := f.putHoldover("gone")
+		first := f.putHoldover("gone")
 		_, err := f.client.Revoke(t.Context(), first)
 		require.NoError(t, err)
 
@@ -89,7 +89,7 @@ func TestHoldover_DoesNotDelayLeaving(t *testing.T) {
 
 // A copy from another etcd has no lease, and would never expire.
 func TestHoldover_WithoutLeaseIsIgnored(t *testing.T) {
-	run(t, 2, func(t *testing.T, f *fleet) {
+	run(t, 2, func(_ *testing.T, f *fleet) {
 		f.put("holdover", record.HoldoverName(1, 2), `{"owner_id":"gone"}`)
 
 		f.awaitHandlerOf("a")
@@ -99,8 +99,8 @@ func TestHoldover_WithoutLeaseIsIgnored(t *testing.T) {
 
 // If another client deletes only the anchor, the holdover of a healthy member seems to be in force forever.
 func TestHoldover_WithDeletedAnchorEndsWait(t *testing.T) {
-	run(t, 2, func(t *testing.T, f *fleet) {
-		first, _ := f.putHoldover("well")
+	run(t, 2, func(_ *testing.T, f *fleet) {
+		first := f.putHoldover("well")
 		f.deleteKey("holdover", record.AnchorName(int64(first)))
 
 		f.awaitHandlerOf("a")
@@ -108,8 +108,8 @@ func TestHoldover_WithDeletedAnchorEndsWait(t *testing.T) {
 	})
 }
 
-// putHoldover puts an anchor and a holdover, on leases that outlast the test.
-func (f *fleet) putHoldover(ownerID string) (first, second clientv3.LeaseID) {
+// putHoldover puts an anchor and a holdover, on leases that outlast the test, and returns the anchor's.
+func (f *fleet) putHoldover(ownerID string) clientv3.LeaseID {
 	f.t.Helper()
 
 	grant := func() clientv3.LeaseID {
@@ -119,13 +119,13 @@ func (f *fleet) putHoldover(ownerID string) (first, second clientv3.LeaseID) {
 		return granted.ID
 	}
 
-	first = grant()
-	second = grant()
+	first := grant()
+	second := grant()
 	value := string(record.Encode(record.Holdover{OwnerID: ownerID}))
 	f.put("holdover", record.AnchorName(int64(first)), value, clientv3.WithLease(first))
 	f.put("holdover", record.HoldoverName(int64(first), int64(second)), value, clientv3.WithLease(second))
 
-	return first, second
+	return first
 }
 
 // awaitHandlerOf starts a member, and waits until one of its handlers runs.

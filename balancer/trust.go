@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -49,7 +51,11 @@ func followTrust(ctx context.Context, e *env, to *loop) error {
 			return fmt.Errorf("waiting for a lease: %w", err)
 		}
 
-		e.records.UseHoldover(term, e.group, e.options.OwnerID)
+		// Other members must wait for our handlers, even if a former leader of etcd revokes this lease.
+		term.UseHoldover(func(second clientv3.LeaseID) []clientv3.Op {
+			return e.records.PutHoldover(e.group, e.options.OwnerID, term.ID(), second)
+		})
+
 		followTerm(ctx, term, to)
 	}
 }

@@ -186,14 +186,14 @@ func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, e
 func (s *Store) describeLease(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseTimeToLiveResponse, error) {
 	response, err := s.session.Client.TimeToLive(ctx, id, clientv3.WithAttachedKeys())
 	if err != nil || !isMissing(response) {
-		return response, err
+		return response, err //nolint:wrapcheck // txn.Retry classifies it.
 	}
 
 	// A former leader with a stalled disk still responds, and does not know the leases that its successor has granted. A
 	// linearizable read needs a quorum, so it has the successor's Raft term.
 	read, err := s.session.Client.Get(ctx, s.session.Keys.Prefix+"/")
 	if err != nil {
-		return nil, err
+		return nil, err //nolint:wrapcheck // txn.Retry classifies it.
 	}
 
 	if read.Header.GetRaftTerm() != response.GetRaftTerm() {

@@ -72,7 +72,8 @@ func (s *Store) responseTo(a *attempt, term *lease.Term, result txn.Result) (cla
 		response.replaced = replaced
 
 		if a.listHoldovers != nil {
-			response.holdovers = holdoverListing{kvs: outcome.Responses[2].GetResponseRange().GetKvs(), revision: result.Revision}
+			kvs := outcome.Responses[2].GetResponseRange().GetKvs()
+			response.holdovers = holdoverListing{kvs: kvs, revision: result.Revision}
 		}
 
 		return response, nil

@@ -365,15 +365,15 @@ func (w *testbed) cutPeer(cut func(*faultproxy.Proxy), peer *faultproxy.Proxy) {
 	cut(peer)
 }
 
-// A leader that resumes revokes leases in the order of their expiry, firstWave at a time. If those requests are lost, the
-// others follow after etcd's request timeout, which is 5 s plus two election timeouts.
+// A leader that resumes revokes leases in the order of their expiry, firstWave at a time. If those requests are lost,
+// the others follow after etcd's request timeout, which is 5 s plus two election timeouts.
 const (
 	firstWave  = 16
 	secondWave = 6*time.Second + ttl/2
 )
 
-// grantBystanders grants leases that expire before those of the members. If there are enough of them, the members' leases
-// are in the second wave.
+// grantBystanders grants leases that expire before those of the members. If there are enough of them, the members'
+// leases are in the second wave.
 func (w *testbed) grantBystanders() {
 	count := w.random.IntN(2 * firstWave)
 

@@ -62,7 +62,9 @@ func TestHoldover_WorksBehindProxy(t *testing.T) {
 
 // requireNoOverlap runs two members and two candidates for a lock, and revokes the leases of the first of each after an
 // election. operator may read and revoke everything.
-func requireNoOverlap(t *testing.T, etcd *etcdtest.Cluster, operator *clientv3.Client, connect func() *clientv3.Client) {
+func requireNoOverlap(
+	t *testing.T, etcd *etcdtest.Cluster, operator *clientv3.Client, connect func() *clientv3.Client,
+) {
 	t.Helper()
 
 	ctx, cancel := context.WithCancel(t.Context())

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// backlog estimates how far etcd is behind with its writes, from the time for which the read of a renewal has waited for
-// them. It is safe for concurrent use.
+// backlog estimates how far etcd is behind with its writes, from the time for which the read of a renewal has waited
+// for them. It is safe for concurrent use.
 type backlog struct {
 	mu          sync.Mutex
 	keepAlive   time.Duration // how long the latest one took
@@ -23,8 +23,8 @@ func (b *backlog) observe(keepAlive, read time.Duration) {
 		b.fastestRead = max(read, time.Nanosecond)
 	}
 
-	// A slow link to etcd delays the keepalive too. One that has waited for an election says nothing about the link, so the
-	// previous one also counts.
+	// A slow link to etcd delays the keepalive too. One that has waited for an election says nothing about the link, so
+	// the previous one also counts.
 	link := min(keepAlive, b.keepAlive)
 	b.keepAlive = keepAlive
 

@@ -46,8 +46,8 @@ if clocks run at about the same rate. Each lock's lease has a [Keeper], which st
 directly to put your own keys on a lease.
 
 If etcd's leader freezes and later resumes, it can revoke leases that are in use. The next holder of a lock then still
-waits until the function has returned, or its lease could have expired. That fails while etcd is out of space, and if the
-next holder is not Tenure's. In the repository, docs/design.md lists the conditions under G2.
+waits until the function has returned, or its lease could have expired. That fails while etcd is out of space, and if
+the next holder is not Tenure's. In the repository, docs/design.md lists the conditions under G2.
 
 A process can be paused at any point of its function, and continue after another one has acquired the lock. If that
 could do harm, protect each write with [Lock.Fence] in etcd, or with [Lock.FencingToken] in another system.

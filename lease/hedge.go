@@ -43,8 +43,8 @@ func (h *hedging) awaitCopies(ctx context.Context, slack time.Duration) error {
 	return retry.Sleep(ctx, max(minCopyDelay, slack, copyFactor*expected))
 }
 
-// copiesOfWrite returns the awaitCopies of a write for a lease of this TTL. Each copy is a Raft entry, so unlike that of a
-// renewal, it does not come earlier when little trust is left.
+// copiesOfWrite returns the awaitCopies of a write for a lease of this TTL. Each copy is a Raft entry, so unlike that
+// of a renewal, it does not come earlier when little trust is left.
 func (h *hedging) copiesOfWrite(ttl time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error { return h.awaitCopies(ctx, ttl/hedgeDivisor) }
 }

@@ -21,8 +21,9 @@ import (
 // former leader resumes, the lease has expired by its clock, and it may revoke it. Our keys are deleted while we still
 // trust the lease, and a successor starts while our work is running.
 //
-// The former leader cannot revoke a lease that it has never seen. So in each later Raft term, the keeper grants a second
-// lease, and puts one record on it: the holdover. Successors do not start while a holdover has outlived the first lease.
+// The former leader cannot revoke a lease that it has never seen. So in each later Raft term, the keeper grants a
+// second lease, and puts one record on it: the holdover. Successors do not start while a holdover has outlived the
+// first lease.
 //
 //  1. Both leases get their keepalives concurrently, and a renewal counts only if both have succeeded. So the holdover
 //     lasts for as long as the first lease is trusted, and after a crash, both expire together.
@@ -46,9 +47,9 @@ type holdover struct {
 
 func (h *holdover) id() clientv3.LeaseID { return clientv3.LeaseID(h.lease.Load()) }
 
-// UseHoldover makes the keeper keep a record on a second lease after each election in etcd, until the term has ended and
-// the work under it has had time to stop. put returns the operations that attach the record to that lease. It must not
-// block, and its operations may be applied more than once. Call UseHoldover at most once.
+// UseHoldover makes the keeper keep a record on a second lease after each election in etcd, until the term has ended
+// and the work under it has had time to stop. put returns the operations that attach the record to that lease. It must
+// not block, and its operations may be applied more than once. Call UseHoldover at most once.
 //
 // Not stable: this is for Tenure's own packages, and may change or be removed in any release.
 func (t *Term) UseHoldover(put func(holdover clientv3.LeaseID) []clientv3.Op) {
@@ -160,8 +161,8 @@ func (r *renewer) logPlaced(ctx context.Context, h *holdover, err error) {
 	}
 }
 
-// renewHoldover sends one keepalive for a holdover, which may be nil. It returns an error if the holdover exists, but may
-// not have been renewed.
+// renewHoldover sends one keepalive for a holdover, which may be nil. It returns an error if the holdover exists, but
+// may not have been renewed.
 func (k *Keeper) renewHoldover(ctx context.Context, h *holdover) error {
 	if h == nil || h.id() == clientv3.NoLease || h.isLost.Load() {
 		return nil

@@ -207,8 +207,8 @@ func TestHoldover_DoesNotWaitForDistantPeers(t *testing.T) {
 	})
 }
 
-// The put is applied, its response is lost, and the former leader revokes the first lease before the retry. Successors are
-// waiting for this holdover.
+// The put is applied, its response is lost, and the former leader revokes the first lease before the retry. Successors
+// are waiting for this holdover.
 func TestHoldover_StaysIfRetryFindsFirstLeaseGone(t *testing.T) {
 	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
 		keeper := etcd.startKeeper(t)

@@ -76,7 +76,8 @@ func (l *Lock) Fence() clientv3.Cmp {
 // ctx limits both the wait and fn. To limit only the wait, set [LockOptions].MaxWait, or work with [Lock.Owned]. fn's
 // context is also canceled, with the cause [ErrLockLost], before the lease can expire, and within a second if an
 // operator deletes the lock's record or revokes its lease. A paused process can still overlap with the next holder: use
-// [Lock.Fence] or [Lock.FencingToken]. If fn is still running a tenth of the TTL after the loss, WithLock logs an error.
+// [Lock.Fence] or [Lock.FencingToken]. If fn is still running a tenth of the TTL after the loss, WithLock logs an
+// error.
 //
 // If fn was called, WithLock returns its error. If the lock was lost before fn returned, the error also wraps
 // ErrLockLost, even if fn returned nil. If fn was not called, the error wraps:

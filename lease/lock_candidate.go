@@ -343,8 +343,8 @@ func (c *candidate) hold(ctx context.Context, lock *Lock, fn func(context.Contex
 	return outcome{returned: returned, lost: lock.term.Err(), isConfirmed: revision > 0}
 }
 
-// call calls fn, and logs an error if it is still running a stop timeout after the lock was lost. From then on, the lock
-// can have another holder.
+// call calls fn, and logs an error if it is still running a stop timeout after the lock was lost. From then on, the
+// lock can have another holder.
 func (c *candidate) call(ctx context.Context, lock *Lock, fn func(context.Context, *Lock) error) error {
 	running, returned := context.WithCancel(context.WithoutCancel(ctx))
 

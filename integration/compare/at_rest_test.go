@@ -45,7 +45,8 @@ func startMembers(t *testing.T, a *apart, n int) (stop func()) {
 	return g.end
 }
 
-// startMembersAndElect is startMembers, followed by a restart of etcd. That is an election, so each member puts a holdover.
+// startMembersAndElect is startMembers, followed by a restart of etcd. That is an election, so each member puts a
+// holdover.
 func startMembersAndElect(t *testing.T, a *apart, n int) (stop func()) {
 	t.Helper()
 	stop = startMembers(t, a, n)

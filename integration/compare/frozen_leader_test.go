@@ -25,7 +25,8 @@ const (
 	frozenAftermath = 7*time.Second + frozenTTL/2
 )
 
-// benchFrozenLeader pauses etcd's leader under the locks of Tenure and of etcd's own library, and counts their overlaps.
+// benchFrozenLeader pauses etcd's leader under the locks of Tenure and of etcd's own library, and counts their
+// overlaps.
 func benchFrozenLeader(t *testing.T, m mode) figures {
 	etcd := etcdtest.StartProcesses(t, 3, etcdtest.Defaults)
 

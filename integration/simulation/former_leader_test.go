@@ -19,8 +19,8 @@ const (
 	secondWave = 7 * time.Second
 )
 
-// moveLeader freezes etcd's leader, which is replaced. The former one keeps responding to the renewals of some processes.
-// When it resumes, it revokes leases that have expired by its clock.
+// moveLeader freezes etcd's leader, which is replaced. The former one keeps responding to the renewals of some
+// processes. When it resumes, it revokes leases that have expired by its clock.
 func (w *world) moveLeader(s step) {
 	var links []*etcdsim.Link
 	for _, p := range w.liveProcesses() {
@@ -76,8 +76,8 @@ func (w *world) resumeLeader(former *etcdsim.FormerLeader, frozeAt time.Duration
 	return true
 }
 
-// loseLeaseEarly records that a former leader has revoked the lease of an owner. That is no excuse for an overlap, unless
-// a documented limit applies.
+// loseLeaseEarly records that a former leader has revoked the lease of an owner. That is no excuse for an overlap,
+// unless a documented limit applies.
 func (g *group) loseLeaseEarly(name string, lease int64, former *etcdsim.FormerLeader, frozeAt time.Duration) {
 	w := g.w
 
@@ -104,8 +104,8 @@ func (g *group) loseLeaseEarly(name string, lease int64, former *etcdsim.FormerL
 	}
 }
 
-// isHeldOver reports whether the member may still trust a lease that a former leader has revoked. Another member can then
-// own its partitions, but must not start a call.
+// isHeldOver reports whether the member may still trust a lease that a former leader has revoked. Another member can
+// then own its partitions, but must not start a call.
 func (m *member) isHeldOver() bool {
 	p := m.process
 	return p.lostEarly.overlap(p.w.now(), p.w.now())

@@ -7,23 +7,19 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/lease"
 )
 
-// UseHoldover makes the other members of a group wait for this member's handlers, even if a former etcd leader revokes
-// the term's lease. Call it once for each term, before the first claim.
-func (s *Store) UseHoldover(term *lease.Term, group tenure.Group, ownerID string) {
+// PutHoldover returns the operations that put the holdover for a member's lease on a second lease, and its anchor.
+func (s *Store) PutHoldover(group tenure.Group, ownerID string, first, second clientv3.LeaseID) []clientv3.Op {
 	value := string(record.Encode(record.Holdover{OwnerID: ownerID}))
 	put := func(name string, id clientv3.LeaseID) clientv3.Op {
 		return clientv3.OpPut(s.Session.Keys.Key(group, record.KindHoldover, name), value, clientv3.WithLease(id))
 	}
 
-	term.UseHoldover(func(second clientv3.LeaseID) []clientv3.Op {
-		return []clientv3.Op{
-			put(record.AnchorName(int64(term.ID())), term.ID()),
-			put(record.HoldoverName(int64(term.ID()), int64(second)), second),
-		}
-	})
+	return []clientv3.Op{
+		put(record.AnchorName(int64(first)), first),
+		put(record.HoldoverName(int64(first), int64(second)), second),
+	}
 }
 
 // HeldOver returns the set of owners with a holdover that is in force: they have lost a lease, and their handlers may

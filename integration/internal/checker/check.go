@@ -196,8 +196,8 @@ func Overlaps(tenures []*Tenure) (found []Overlap) {
 	return found
 }
 
-// byFence returns the tenure that has lost the partition, and the one that has won it. The loser may have begun its first
-// event after the winner did.
+// byFence returns the tenure that has lost the partition, and the one that has won it. The loser may have begun its
+// first event after the winner did.
 func (o Overlap) byFence() (loser, winner *Tenure) {
 	if o.Later.Fence < o.Earlier.Fence {
 		return o.Later, o.Earlier
@@ -206,7 +206,8 @@ func (o Overlap) byFence() (loser, winner *Tenure) {
 	return o.Earlier, o.Later
 }
 
-// follows reports whether the second of two owners began so soon after a revocation that the first may not have noticed.
+// follows reports whether the second of two owners began so soon after a revocation that the first may not have
+// noticed.
 func (p *partition) follows(o Overlap, revocations []Interval) bool {
 	_, winner := o.byFence()
 

@@ -8,8 +8,8 @@ import (
 
 // FormerLeader is a leader that has frozen and was replaced. It sees no further renewals, and no new leases.
 //
-// When a real one resumes, it may still take itself for the leader, and revoke the leases that have expired by its clock.
-// etcd 3.5 to 3.7 do that, although clients have renewed those leases with its successor.
+// When a real one resumes, it may still take itself for the leader, and revoke the leases that have expired by its
+// clock. etcd 3.5 to 3.7 do that, although clients have renewed those leases with its successor.
 type FormerLeader struct {
 	etcd     *Etcd
 	expiries map[int64]time.Duration // by its clock, by lease ID

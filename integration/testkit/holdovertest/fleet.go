@@ -55,8 +55,8 @@ type process struct {
 	stop context.CancelFunc
 }
 
-// Play runs a scenario on three processes, a, b and c, of which a is the oldest. It begins at a random moment between two
-// renewals. Play fails the test if work overlaps, or if some does not run again once all links are healed.
+// Play runs a scenario on three processes, a, b and c, of which a is the oldest. It begins at a random moment between
+// two renewals. Play fails the test if work overlaps, or if some does not run again once all links are healed.
 func Play(t *testing.T, program Program, seed uint64, scenario func(f *Fleet)) {
 	t.Helper()
 
