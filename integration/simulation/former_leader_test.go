@@ -86,7 +86,8 @@ func (g *group) loseLeaseEarly(name string, lease int64, former *etcdsim.FormerL
 	hasHoldover := slices.ContainsFunc(holdovers, func(kv *mvccpb.KeyValue) bool { return !former.Knows(kv.Lease) })
 
 	for _, p := range w.processes {
-		if p.name != name {
+		// SDK Processors and callers of the store have a new owner ID in each process.
+		if p.name != name && p.id != name {
 			continue
 		}
 
@@ -97,7 +98,7 @@ func (g *group) loseLeaseEarly(name string, lease int64, former *etcdsim.FormerL
 		isExposed := w.excuses(limitOtherOwners, !g.hasOnlyMembers()) ||
 			w.excuses(limitLateHoldover, !hasHoldover && isHindered)
 		if isExposed {
-			w.surprise(name, 0)
+			w.surprise(p.name, 0)
 		}
 
 		p.lostEarly.add(w.now(), w.leaseTTL())
