@@ -34,6 +34,7 @@ func unstableNames() []string {
 		"etcdstore.ClaimOptions.Explain",
 		"etcdstore.ClaimOptions.OnPaused",
 		"etcdstore.Store.Audit",
+		"etcdstore.Store.AwaitFormerOwners",
 		"etcdstore.Store.ForGateway",
 		"etcdstore.Store.Session",
 		"job.WithLedger",
@@ -42,6 +43,7 @@ func unstableNames() []string {
 		"lease.Keeper.SetLivenessCheck",
 		"lease.Keeper.Starvation",
 		"lease.Term.ReportGone",
+		"lease.Term.UseHoldover",
 		"tenure.Checkpoint.State",
 		"tenure.CheckpointState",
 	}

@@ -74,28 +74,24 @@ func (r *renewer) ensureHoldover(ctx context.Context, sending *sync.WaitGroup) {
 
 	h := &holdover{term: r.term, raftTerm: raftTerm}
 	r.holdover = h
-	obsolete := r.k.holdoversWhere(func(other *holdover) bool { return other.term == h.term })
+	earlier := r.k.holdoversWhere(func(other *holdover) bool { return other.term == h.term })
 
 	sending.Go(func() {
 		err := r.k.placeHoldover(ctx, h, put)
 		r.logPlaced(ctx, h, err)
 
-		if err != nil {
-			h.isLost.Store(true)
-		}
-
+		// Leases that are not revoked expire.
 		switch {
+		case err == nil:
+			_ = r.k.revokeEach(ctx, earlier, maxAttemptTimeout)
 		case errors.Is(err, tenure.ErrLeaseGone):
-			// An earlier copy of the put may have been applied before the first lease was revoked. Successors are then
-			// waiting for this holdover.
-			return
-		case err != nil:
-			// Until a new holdover exists, the previous one still protects against the leaders before its own.
-			obsolete = r.k.holdoversWhere(func(other *holdover) bool { return other == h })
-		}
-
-		for _, id := range obsolete {
-			_ = r.k.revoke(ctx, id, maxAttemptTimeout) // Otherwise it expires.
+			// A copy of the put may have been applied before the first lease was revoked. Successors are then waiting for this
+			// holdover, so it stays.
+			h.isLost.Store(true)
+		default:
+			// The earlier holdover stays, because it still protects against the leaders before its own.
+			h.isLost.Store(true)
+			_ = r.k.revokeEach(ctx, r.k.holdoversWhere(func(other *holdover) bool { return other == h }), maxAttemptTimeout)
 		}
 	})
 }
