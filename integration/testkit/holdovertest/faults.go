@@ -115,7 +115,9 @@ func injectRandomFaults(f *Fleet) {
 		case n < 9:
 			f.processes[owner].link.Heal()
 		case n < 10:
+			// For one renewal, a link that has become slow looks like a busy etcd, which postpones a holdover.
 			f.processes[owner].link.Delay(f.upTo(400 * time.Millisecond))
+			pass(TTL / 2)
 		case n < 11:
 			live = append(live, "p"+strconv.Itoa(step))
 			f.Start(live[len(live)-1])
