@@ -60,9 +60,11 @@ type fakeEtcd struct {
 	backlog        time.Duration        // for which reads wait in addition
 	silent         bool                 // all requests and responses are lost
 	dropped        requestKind          // requests and responses of this kind are lost
-	droppedLease   clientv3.LeaseID     // keepalives of this lease are lost
 	ignoreRenewals bool                 // a proxy responds to renewals, but does not forward them
 	intercept      func(requestKind, *pb.ResponseHeader) error
+
+	// beforeKeepAlive, if set, is called before each keepalive is sent, without mu. It may block, or fail the request.
+	beforeKeepAlive func(context.Context, clientv3.LeaseID) error
 
 	// staleTTLs are a former leader's responses. They replace those to the next requests for the remaining TTL.
 	staleTTLs []*pb.LeaseTimeToLiveResponse
@@ -189,7 +191,7 @@ func (f *fakeEtcd) heal() {
 		f.delay = func() time.Duration { return 0 }
 		f.silent = false
 		f.dropped = ""
-		f.droppedLease = clientv3.NoLease
+		f.beforeKeepAlive = nil
 		f.ignoreRenewals = false
 		f.intercept = nil
 	})
@@ -301,12 +303,13 @@ func (f *fakeEtcd) keepAlive(
 	})
 	defer f.update(func() { f.inFlight-- })
 
-	var isLost bool
-	f.update(func() { isLost = id == f.droppedLease })
+	var before func(context.Context, clientv3.LeaseID) error
+	f.update(func() { before = f.beforeKeepAlive })
 
-	if isLost {
-		<-ctx.Done()
-		return nil, f.viaProxy, etcdrpc.Classify(ctx.Err())
+	if before != nil {
+		if err := before(ctx, id); err != nil {
+			return nil, f.viaProxy, etcdrpc.Classify(err)
+		}
 	}
 
 	response := &pb.LeaseKeepAliveResponse{ID: int64(id)}

@@ -157,14 +157,23 @@ func (r *renewer) logPlaced(ctx context.Context, h *holdover, err error) {
 	}
 }
 
-// renewHoldover sends one keepalive for a holdover, which may be nil. It returns an error if the holdover exists, but
-// may not have been renewed.
+// maxHoldoverRetries is how often one renewal repeats the holdover's keepalive, without a pause.
+const maxHoldoverRetries = 3
+
+// renewHoldover renews a holdover, which may be nil. It returns an error if the holdover exists, but may not have been
+// renewed.
 func (k *Keeper) renewHoldover(ctx context.Context, h *holdover) error {
 	if h == nil || h.id() == clientv3.NoLease || h.isLost.Load() {
 		return nil
 	}
 
+	// A former leader with a stalled disk rejects keepalives, and the client uses its nodes round-robin. If each failure
+	// repeated the whole renewal, one of its three requests would go to that node every time.
 	response, _, err := k.etcd.keepAlive(ctx, h.id(), h.term.slack())
+	for retries := 0; err != nil && retries < maxHoldoverRetries && ctx.Err() == nil; retries++ {
+		response, _, err = k.etcd.keepAlive(ctx, h.id(), h.term.slack())
+	}
+
 	left := time.Duration(response.GetTTL()) * time.Second
 
 	switch {
