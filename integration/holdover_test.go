@@ -82,7 +82,7 @@ func requireNoOverlap(
 		return leave
 	}
 
-	// Ann has the partition and the lock, and Bob waits for both.
+	// Ann owns the partition and holds the lock, and Bob waits for both.
 	annLeaves := start("ann")
 	work.awaitOwner("ann")
 	annsLeases := leasesOf(t, operator, "/member/ann", "/lock/")
