@@ -93,8 +93,8 @@ TAGGED = $(call packages,^//go:build .*integration|testkit\.(Integration|SkipUnl
 test-integration: build ## Run the tests with the tag "integration"; needs Node 20, Python 3, Postgres, PgBouncer and Chromium
 	$(INTEGRATION_TEST) -parallel 16 ./balancer
 	$(INTEGRATION_TEST) -parallel 16 ./integration/azure
-	$(INTEGRATION_TEST) -parallel 4 $(filter-out ./balancer/ ./integration/ ./integration/azure/ ./integration/simulation/,$(TAGGED))
 	$(MAKE) compile-etcds
+	$(INTEGRATION_TEST) -parallel 4 $(filter-out ./balancer/ ./integration/ ./integration/azure/ ./integration/simulation/,$(TAGGED))
 	$(INTEGRATION_TEST) -parallel 5 -skip '^TestOtherEtcd' ./integration
 	cd integration/compare && $(INTEGRATION_TEST) ./...
 

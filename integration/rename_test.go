@@ -27,6 +27,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
+	"github.com/tenure-go/tenure/integration/testkit/runbook"
 )
 
 // These tests run the commands that docs/operations/rename-group.md prints.
@@ -227,7 +228,7 @@ func newRenaming(t *testing.T) *renaming {
 	r.pool.SetMaxIdleConns(4)
 	r.shell(`psql "$DATABASE_URL" --command "create table effects (event bigint)"`)
 
-	r.commands = documentedCommands(t, "operations/rename-group.md", "The steps")
+	r.commands = runbook.Commands(t, "operations/rename-group.md", "The steps")
 	require.Len(t, r.commands, 3)
 
 	return r

@@ -61,7 +61,7 @@ func Command(command string, edits ...Edit) (string, error) {
 
 // InBin calls build under a file lock to create bin/name, and returns that path.
 func InBin(name string, build func(root, binary string) error) (string, error) {
-	root, err := root()
+	root, err := Root()
 	if err != nil {
 		return "", err
 	}
@@ -107,7 +107,7 @@ func Apply(edits ...Edit) (map[string]string, error) {
 func (e Edit) dir() (string, error) {
 	switch e.Module {
 	case "":
-		root, err := root()
+		root, err := Root()
 		return filepath.Join(root, e.Package), err
 	case Std:
 		goroot, err := linkedGoroot()
@@ -117,8 +117,8 @@ func (e Edit) dir() (string, error) {
 	}
 }
 
-// root returns this module's directory. The result is cached because the go command is slow.
-var root = sync.OnceValues(func() (string, error) { return output("list", "-m", "-f", "{{.Dir}}") })
+// Root returns this module's directory. The result is cached because the go command is slow.
+var Root = sync.OnceValues(func() (string, error) { return output("list", "-m", "-f", "{{.Dir}}") })
 
 // linkedGoroot returns the path of a symbolic link to GOROOT. A toolchain that GOTOOLCHAIN has downloaded is in the
 // module cache, whose paths the go command does not accept in an overlay.
@@ -293,7 +293,7 @@ func (s sources) copyOf(m string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	root, err := root()
+	root, err := Root()
 	if err != nil {
 		return "", err
 	}

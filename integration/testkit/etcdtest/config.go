@@ -27,6 +27,14 @@ func Defaults(cfg *embed.Config) {
 	cfg.TickMs, cfg.ElectionMs, cfg.UnsafeNoFsync = defaults.TickMs, defaults.ElectionMs, false
 }
 
+// Alone makes a node without data form a cluster of its own.
+func Alone(cfg *embed.Config) {
+	cfg.InitialCluster = cfg.Name + "=" + cfg.AdvertisePeerUrls[0].String()
+}
+
+// NewClusterID makes nodes without data form a cluster with another ID than before.
+func NewClusterID(cfg *embed.Config) { cfg.InitialClusterToken += "-new" }
+
 // configure returns the configurations for a new cluster of n nodes.
 func configure(tb testing.TB, n int, options []Option) []*embed.Config {
 	tb.Helper()

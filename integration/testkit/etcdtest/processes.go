@@ -112,7 +112,8 @@ type process struct {
 
 // StartProcesses runs an etcd cluster of n nodes in separate processes until the test ends. The test binary's TestMain
 // must call [RunMember]. Options can change only these settings: timing, fsync, the snapshot count, the limits on
-// operations and request bytes, the quota, the token lifetime, and the advertised URLs.
+// operations and request bytes, the quota, the token lifetime, the advertised URLs, and those of the cluster's
+// membership.
 func StartProcesses(tb testing.TB, n int, options ...Option) *Processes {
 	tb.Helper()
 	binary, err := os.Executable()
@@ -164,6 +165,7 @@ func writeConfig(tb testing.TB, cfg *embed.Config) string {
 	encoded, err := json.Marshal(map[string]any{
 		"name": cfg.Name, "data-dir": cfg.Dir, "log-level": "error", "enable-grpc-gateway": false,
 		"initial-cluster": cfg.InitialCluster, "initial-cluster-token": cfg.InitialClusterToken,
+		"initial-cluster-state": cfg.ClusterState, "strict-reconfig-check": cfg.StrictReconfigCheck,
 		"listen-client-urls": client, "advertise-client-urls": cfg.AdvertiseClientUrls[0].String(),
 		"listen-peer-urls": peer, "initial-advertise-peer-urls": cfg.AdvertisePeerUrls[0].String(),
 		"heartbeat-interval": cfg.TickMs, "election-timeout": cfg.ElectionMs, "unsafe-no-fsync": cfg.UnsafeNoFsync,
@@ -274,6 +276,24 @@ func (p *Processes) Stop(i int) {
 // Dir returns the data directory of the i-th etcd node.
 func (p *Processes) Dir(i int) string { return p.all[i].cfg.Dir }
 
+// Wipe kills the i-th etcd node and deletes its data. The options change its configuration for the next start.
+func (p *Processes) Wipe(i int, options ...Option) {
+	p.tb.Helper()
+
+	m := p.all[i]
+	m.kill()
+	require.NoError(p.tb, os.RemoveAll(m.cfg.Dir))
+
+	for _, option := range options {
+		option(m.cfg)
+	}
+
+	writeConfig(p.tb, m.cfg)
+}
+
+// Config returns a copy of the i-th etcd node's configuration.
+func (p *Processes) Config(i int) embed.Config { return *p.all[i].cfg }
+
 // Variables returns the settings of node i that "etcdutl snapshot restore" needs, as etcd's environment variables.
 func (p *Processes) Variables(i int) []string {
 	cfg := p.all[i].cfg
@@ -288,6 +308,12 @@ func (p *Processes) Variables(i int) []string {
 func (p *Processes) RestartAll() {
 	p.tb.Helper()
 	p.restart(p.all)
+}
+
+// RestartFirst is [Processes.RestartAll] for the first n etcd nodes.
+func (p *Processes) RestartFirst(n int) {
+	p.tb.Helper()
+	p.restart(p.all[:n])
 }
 
 // Restart kills the i-th etcd node if it is running, and starts it again with the same data and ports.
