@@ -3,11 +3,6 @@
 package integration_test
 
 import (
-	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -16,11 +11,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/runbook"
 )
 
 // etcd and a member are lost. The other members continue from the snapshot's checkpoints. Events are repeated, but none
@@ -37,18 +31,18 @@ func TestGroup_SurvivesEtcdRestore(t *testing.T) {
 	}
 
 	// The snapshot lacks b, and the checkpoints of some seconds.
-	procedure := readRestoreProcedure(t, etcd)
+	procedure := runbook.Read(t, "etcd-lost.md")
 	c := newProcessGroup(t, etcd.Endpoints(), 16)
 	c.start("a", "c")
 	c.awaitShared("a", "c")
-	procedure.saveSnapshot()
+	procedure.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 	c.start("b")
 	c.awaitShared("a", "b", "c")
 	sleep(t, 3*time.Second)
 
 	etcd.Kill(0)
 	c.signal("c", syscall.SIGKILL)
-	procedure.restore()
+	procedure.Restore(etcd, 1, ttl)
 
 	c.etcd.Stop()
 	c.client = etcd.Client(t)
@@ -101,7 +95,7 @@ func TestRestore_DisarmsAlarmsAndReusesNoRevision(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
-	procedure := readRestoreProcedure(t, etcd)
+	procedure := runbook.Read(t, "etcd-lost.md")
 
 	write := func() int64 {
 		written, err := etcd.Client(t).Put(t.Context(), "key", "")
@@ -115,12 +109,12 @@ func TestRestore_DisarmsAlarmsAndReusesNoRevision(t *testing.T) {
 		Action: pb.AlarmRequest_ACTIVATE, MemberID: 7, Alarm: pb.AlarmType_CORRUPT,
 	})
 	require.NoError(t, err)
-	procedure.saveSnapshot()
+	procedure.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 
 	for range 2 {
 		etcd.Kill(0)
 		stopped := time.Now()
-		procedure.restore()
+		procedure.Restore(etcd, 1, ttl)
 		require.Greater(t, time.Since(stopped), ttl)
 
 		next := write()
@@ -129,73 +123,27 @@ func TestRestore_DisarmsAlarmsAndReusesNoRevision(t *testing.T) {
 	}
 }
 
-// restoreProcedure runs the commands of docs/runbooks/etcd-lost.md, as they are printed there.
-type restoreProcedure struct {
-	t        *testing.T
-	etcd     *etcdtest.Processes // with one node
-	steps    []string
-	dir      string
-	tools    string // the directory of etcdctl and etcdutl
-	restores int
-}
+// A gRPC proxy lists no nodes, and its own responses have no cluster ID. Commands must still find the restored etcd.
+func TestRestore_IsFollowedBehindProxy(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 
-func readRestoreProcedure(t *testing.T, etcd *etcdtest.Processes) *restoreProcedure {
-	t.Helper()
-	p := &restoreProcedure{t: t, etcd: etcd, dir: t.TempDir()}
+	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1, etcdtest.Defaults)
+	procedure := runbook.Read(t, "etcd-lost.md")
+	first, second := startProxy(t, etcd.Endpoints()[0]), startProxy(t, etcd.Endpoints()[0])
+	endpoints := first.Address + "," + second.Address
 
-	for _, name := range []string{"etcdctl", "etcdutl"} {
-		tool, err := build.Program(name, "integration/servers/etcdutl", "go.etcd.io/etcd/"+name+"/v3")
-		require.NoError(t, err)
-		p.tools = filepath.Dir(tool)
-	}
+	f := newFleet(t, newFiles(t, "a.log", "b.log"), nil, "--endpoints", endpoints, "--ttl", proxyTTL.String())
+	f.start("a")
+	f.awaitShared("a")
 
-	p.steps = documentedCommands(t, "runbooks/etcd-lost.md", "The steps")
-	require.Len(t, p.steps, 4)
+	procedure.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
+	etcd.Kill(0)
+	procedure.Restore(etcd, 1, proxyTTL, etcdtest.NewClusterID)
+	f.awaitCaughtUp()
 
-	return p
-}
-
-// documentedCommands returns the shell blocks in a section of a page in docs/.
-func documentedCommands(t *testing.T, name, heading string) (blocks []string) {
-	t.Helper()
-	page, err := os.ReadFile(filepath.Join("..", "docs", name))
-	require.NoError(t, err)
-
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, block[1])
-	}
-
-	return blocks
-}
-
-func (p *restoreProcedure) saveSnapshot() {
-	p.t.Helper()
-	p.run(1, "HEALTHY_NODE="+p.etcd.Endpoints()[0])
-}
-
-// restore replaces the data of the stopped etcd with the snapshot, and starts it.
-func (p *restoreProcedure) restore() {
-	p.t.Helper()
-	p.run(2, fmt.Sprint("LONGEST_TTL=", ttl.Seconds()))
-
-	p.restores++
-	require.NoError(p.t, os.RemoveAll(p.etcd.Dir(0)))
-	p.run(3, append(p.etcd.Variables(0), fmt.Sprint("RESTORES=", p.restores))...)
-
-	p.etcd.Restart(0)
-	p.run(4, "ETCDCTL_ENDPOINTS="+p.etcd.Endpoints()[0])
-}
-
-func (p *restoreProcedure) run(step int, variables ...string) {
-	p.t.Helper()
-	shell := testkit.Command("sh", "-euc", p.steps[step-1])
-	shell.Dir = p.dir
-	shell.Env = []string{"PATH=" + p.tools + ":" + os.Getenv("PATH"), "ETCDCTL_DIAL_TIMEOUT=1m"}
-	shell.Env = append(shell.Env, variables...)
-
-	output, err := shell.CombinedOutput()
-	require.NoError(p.t, err, "step %d: %s", step, output)
+	// A start needs only one of the proxies.
+	first.Kill()
+	status, output := command(t, "group", "list", "--endpoints", endpoints)
+	require.Zero(t, status, output)
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // cluster tracks the cluster's identity and progress from response headers.
@@ -18,10 +20,6 @@ type cluster struct {
 	// raftTerms maps the IDs of etcd nodes to the highest Raft term received from each.
 	raftTerms map[uint64]uint64
 }
-
-// maxRevisionJump is how far the revision can advance between two responses without a restore. etcd's documentation
-// recommends --bump-revision 1000000000, and writes would take hours to get half as far.
-const maxRevisionJump = 500_000_000
 
 // observe records the header of a response. minRevision is the highest revision received before the request was sent. A
 // linearizable response cannot have a lower one, unless the cluster was restored from an older state. observe returns
@@ -42,7 +40,7 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 	}
 
 	// If etcd is restored quickly, and the snapshot has our lease, nothing else shows that our keys are older now.
-	if c.revision > 0 && header.GetRevision()-c.revision > maxRevisionJump {
+	if c.revision > 0 && header.GetRevision()-c.revision > etcdrpc.RestoreJump {
 		return fmt.Errorf("%w: revision has jumped from %d to %d", ErrClusterChanged, c.revision, header.GetRevision())
 	}
 

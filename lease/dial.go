@@ -31,6 +31,10 @@ import (
 //		Logger: zap.NewNop(),
 //	})
 //
+// Unlike a client from etcdenv, such a client does not stay with one etcd cluster. If a node loses its data and forms a
+// cluster of its own, the process may own partitions or locks there, beside their owners in the real one. See
+// docs/etcd.md#one-cluster.
+//
 // Other clients work, too. Without DialOptions, a client with a password authenticates two or three times instead of
 // once, and a restart of a single-node etcd can take longer than a lease is trusted. A client may also wait up to two
 // minutes to reconnect, by which time the lease has expired.

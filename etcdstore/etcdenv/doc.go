@@ -29,6 +29,10 @@ rotated without a restart. While a configured endpoint is unresponsive, it also 
 etcd nodes advertise. It ignores HTTPS_PROXY. [github.com/tenure-go/tenure/lease.DialOptions] explains its other
 settings.
 
+The client stays with the cluster that most endpoints lead to, so list each etcd node. A request that reaches another
+cluster fails with gRPC's code Unavailable. The client moves to another cluster only after the documented restore, or if
+that cluster replaces a single node. See docs/etcd.md#one-cluster.
+
 # Defaults of members, stores and locks
 
 The client carries the following variables. Every member, consumer, job, store, keeper and lock that is created with the

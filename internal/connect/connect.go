@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/authfail"
@@ -57,16 +58,22 @@ type Connection struct {
 	tls      func() *tls.Config // returns the current configuration, or nil for a connection without TLS
 	log      *zap.Logger
 
+	pin    pin
+	chosen endpointStatus // the response by which Open has chosen the cluster
+
 	// failure is the error of the latest attempt to connect that did not merely time out.
 	failure atomic.Pointer[error]
+
+	// tooSmall maps an endpoint to the reason why its cluster was not chosen, see [Connection.isLargeEnough].
+	tooSmall sync.Map
 
 	warning sync.Once // see warn
 
 	expiryWarnings expiryWarnings // shared by all attempts of one Open
 }
 
-// Open connects to etcd. It checks that etcd responds within the dial timeout, that this user may read the prefix, and
-// that the version is supported. Problems are returned as an [Error].
+// Open connects to the etcd cluster that most endpoints lead to. It checks that etcd responds within the dial timeout,
+// that this user may read the prefix, and that the version is supported. Problems are returned as an [Error].
 func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection, error) {
 	if err := settings.check(); err != nil {
 		return nil, err
@@ -126,9 +133,9 @@ func (c *Connection) connect(ctx context.Context) error {
 	if !c.settings.Unmonitored {
 		// The first listing happens now, while etcd is known to respond. If the only configured endpoint failed before
 		// it, the monitor could never learn the other nodes' addresses.
-		m := &monitor{conn: c, nodeAt: make(map[string]uint64)}
+		m := newMonitor(c)
 		m.listNodes(bounded)
-		c.Client.Lease = closeHook{Lease: c.Client.Lease, stopMonitor: start(context.WithoutCancel(ctx), m.run)}
+		c.Client.Lease = monitorHook{Lease: c.Client.Lease, monitor: m, stop: start(context.WithoutCancel(ctx), m.run)}
 	}
 
 	return nil
@@ -180,12 +187,12 @@ func (c *Connection) dialOptions() []grpc.DialOption {
 	options := append(etcdrpc.DialOptions(), grpc.WithNoProxy())
 
 	// This overrides the scheme of each endpoint, so even an address that an etcd node advertises with http:// gets TLS.
+	transport := insecure.NewCredentials()
 	if c.settings.usesTLS() {
-		reloading := reloadingCredentials{TransportCredentials: credentials.NewTLS(c.tls()), latest: c.tls}
-		options = append(options, grpc.WithTransportCredentials(reloading))
+		transport = reloadingCredentials{TransportCredentials: credentials.NewTLS(c.tls()), latest: c.tls}
 	}
 
-	return options
+	return append(options, c.pin.dialOptions(transport)...)
 }
 
 // createClient sets c.Client. If the client has a password, it also authenticates, for as long as ctx allows.
@@ -224,18 +231,29 @@ func (c *Connection) createClient(ctx context.Context, password func() string, d
 	return nil
 }
 
-// closeHook makes the client's Close wait for the monitor. The client offers no hook, but it closes its Lease before
-// its connection.
-type closeHook struct {
+// monitorHook attaches the monitor to the client, and makes the client's Close wait for it. The client offers no hook,
+// but it closes its Lease before its connection.
+type monitorHook struct {
 	clientv3.Lease
 
-	stopMonitor func()
+	monitor *monitor
+	stop    func()
 }
 
 // Close implements [clientv3.Lease].
-func (h closeHook) Close() error {
-	h.stopMonitor()
+func (h monitorHook) Close() error {
+	h.stop()
 	return h.Lease.Close() //nolint:wrapcheck // The client expects its own errors.
+}
+
+// ForeignEndpoints returns how many of a client's configured endpoints have led to another cluster at the latest probe.
+// It returns 0 for a client without a monitor.
+func ForeignEndpoints(client *clientv3.Client) int {
+	if hook, ok := client.Lease.(monitorHook); ok {
+		return int(hook.monitor.foreignEndpoints.Load())
+	}
+
+	return 0
 }
 
 // reloadingCredentials are transport credentials that use the latest certificates for each connection.
@@ -292,46 +310,36 @@ func (c *Connection) warn(reasons []string, rejected error) {
 	})
 }
 
-// verify waits until one endpoint serves requests, and makes a linearizable read.
+// verify chooses the cluster, and makes a linearizable read.
 func (c *Connection) verify(ctx context.Context) error {
-	requesting, stop := context.WithCancel(ctx)
-	results := c.requestStatus(requesting, c.Client.Endpoints())
-	defer func() {
-		stop()
-
-		// Wait for the other requests, so that none outlives this call.
-		for range results {
-		}
-	}()
-
-	// One endpoint is enough. Waiting for all of them would delay every start while one etcd node is down.
-	var failures []error
-	for result := range results {
-		if result.err != nil {
-			failures = append(failures, result.err)
-			continue
-		}
-
-		advice, err := CheckVersion(result.endpoint, result.status.Version)
-		if err != nil {
-			return err
-		}
-
-		if advice != "" {
-			c.log.Warn(advice)
-		}
-
-		c.Revision = result.status.Header.Revision
-		if err := c.read(ctx); err != nil {
-			return err
-		}
-
-		c.log.Info("connected to etcd", zap.Strings("endpoints", c.settings.Endpoints),
-			zap.String("version", result.status.Version), zap.String("prefix", c.settings.Prefix))
-		return nil
+	chosen, err := c.chooseCluster(ctx)
+	if err != nil {
+		return err
 	}
 
-	return errors.Join(failures...)
+	advice, err := CheckVersion(chosen.endpoint, chosen.status.Version)
+	if err != nil {
+		return err
+	}
+
+	if advice != "" {
+		c.log.Warn(advice)
+	}
+
+	// Without the monitor, nothing could move the pin to a cluster that replaces this one.
+	if !c.settings.Unmonitored {
+		c.pin.set(c.Client.ActiveConnection(), chosen.status.Header)
+	}
+
+	c.chosen = chosen
+	c.Revision = chosen.status.Header.Revision
+	if err := c.read(ctx); err != nil {
+		return err
+	}
+
+	c.log.Info("connected to etcd", zap.Strings("endpoints", c.settings.Endpoints),
+		zap.String("version", chosen.status.Version), zap.String("prefix", c.settings.Prefix))
+	return nil
 }
 
 // read makes a linearizable read under the prefix. It fails without a quorum, or if this user may not read the prefix.

@@ -64,19 +64,24 @@ func requireProblem(t *testing.T, err, class error, words ...string) {
 	}
 }
 
-// requireDiagnosis requires that connecting fails with an error that has all the words. Open keeps trying until
-// its timeout, so that starts short. On a busy machine, etcd may not have answered by then.
+// requireDiagnosis requires that connecting fails with an error that has all the words.
 func requireDiagnosis(t *testing.T, settings connect.Settings, words ...string) {
 	t.Helper()
-	var err error
+	requireProblem(t, awaitOpenError(t, settings, words[0]), tenure.ErrPermissionDenied, words...)
+}
+
+// awaitOpenError returns the first error of Open that has a word, or else the last. Open keeps trying until its
+// timeout, so that starts short. On a busy machine, etcd may not have answered by then.
+func awaitOpenError(t *testing.T, settings connect.Settings, word string) (err error) {
+	t.Helper()
 	for settings.DialTimeout = time.Second; settings.DialTimeout < time.Minute; settings.DialTimeout *= 2 {
 		_, err = open(t, settings)
 		require.Error(t, err)
-		if strings.Contains(err.Error(), words[0]) {
+		if strings.Contains(err.Error(), word) {
 			break
 		}
 	}
-	requireProblem(t, err, tenure.ErrPermissionDenied, words...)
+	return err
 }
 
 func TestOpen_RejectsInvalidSettings(t *testing.T) {

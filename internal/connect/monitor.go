@@ -4,8 +4,10 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/connectivity"
 )
@@ -29,37 +31,88 @@ const authOperation = "the connection to etcd"
 type monitor struct {
 	conn *Connection
 
-	clusterID  uint64    // 0 behind a gRPC proxy, which does not list nodes
-	advertised []string  // the nodes' client URLs, sorted
-	probedAt   time.Time // when the endpoints were last checked
+	advertised  []string  // the nodes' client URLs, sorted
+	probedAt    time.Time // when the endpoints were last checked
+	probeFailed bool      // none has responded then
 
-	voters []uint64          // the IDs of the nodes that are not learners, sorted
-	nodeAt map[string]uint64 // the ID of the node that has last responded at each endpoint
+	voters []uint64          // the IDs of the nodes that are not learners, sorted; none behind a gRPC proxy
+	nodeAt map[string]uint64 // the ID of our cluster's node that has last responded at each endpoint
+
+	// rivalAt has the header with which another cluster has last responded at an endpoint while ours was responding too.
+	rivalAt map[string]*pb.ResponseHeader
+
+	reported         string       // what was last logged about other clusters
+	foreignEndpoints atomic.Int64 // see [ForeignEndpoints]
+}
+
+func newMonitor(conn *Connection) *monitor {
+	return &monitor{
+		conn:    conn,
+		nodeAt:  map[string]uint64{conn.chosen.endpoint: conn.chosen.status.Header.GetMemberId()},
+		rivalAt: make(map[string]*pb.ResponseHeader),
+	}
 }
 
 // run checks for auth failures and updates the endpoints until ctx is canceled.
 func (m *monitor) run(ctx context.Context) {
 	isLost := false
 	for ctx.Err() == nil {
-		m.conn.checkCertificate(time.Now())
-
-		// The nodes are listed only if nothing else calls for a probe. Without a connection, that would just time out.
-		mustProbe := isLost || time.Since(m.probedAt) > endpointInterval
-		if mustProbe || m.listNodes(ctx) {
-			m.chooseEndpoints(ctx)
-		}
-
-		m.checkAuth(ctx)
-
-		// While the connection is not ready, WaitForStateChange returns immediately, and the loop would spin.
-		if isLost {
-			pause(ctx, recheckInterval)
-		}
-
-		waiting, cancel := context.WithTimeout(ctx, checkInterval)
-		isLost = m.conn.Client.ActiveConnection().WaitForStateChange(waiting, connectivity.Ready)
-		cancel()
+		isLost = m.check(ctx, isLost)
 	}
+}
+
+// check is one round of run, including the wait for the next. It reports whether the client has lost its connection, or
+// has refused a response. wasLost is the result of the previous round.
+func (m *monitor) check(ctx context.Context, wasLost bool) (isLost bool) {
+	m.conn.checkCertificate(time.Now())
+
+	// After a refusal, the client would repeat our requests until they time out, and that would delay the next probe.
+	round, cancel := m.conn.pin.untilRefusal(ctx)
+	defer cancel()
+
+	// This covers the whole round, because the client may lose its connection and get another during a probe.
+	whileConnected, disconnected := context.WithCancel(round)
+	defer start(whileConnected, func(ctx context.Context) {
+		defer disconnected()
+		m.conn.Client.ActiveConnection().WaitForStateChange(ctx, connectivity.Ready)
+	})()
+
+	isUnreachable := wasLost || m.probeFailed
+	if isUnreachable {
+		m.renewToken(round)
+	}
+
+	// The nodes are listed only if nothing else calls for a probe. Without a connection, that would just time out.
+	mustProbe := isUnreachable || time.Since(m.probedAt) > endpointInterval
+	if mustProbe || m.listNodes(round) || m.foreignEndpoints.Load() > 0 {
+		m.chooseEndpoints(ctx)
+	}
+
+	m.checkAuth(round)
+
+	// While the connection is not ready, the wait below returns immediately, and the loop would spin.
+	if wasLost {
+		pause(ctx, recheckInterval)
+	}
+
+	return !pause(whileConnected, checkInterval)
+}
+
+// renewToken makes a client with a password authenticate, unless it has a recent token.
+//
+// A token contains the Raft index at which it was issued, and a node waits for that index before it judges the token.
+// A restored cluster starts with a low one, so it lets our requests time out instead of rejecting them. The client then
+// keeps the token, unless it opens a gRPC stream.
+func (m *monitor) renewToken(ctx context.Context) {
+	if m.conn.settings.User == "" {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	// The gRPC stream itself is not needed, and the next round tries again after a failure.
+	_, _ = pb.NewLeaseClient(m.conn.Client.ActiveConnection()).LeaseKeepAlive(ctx)
 }
 
 // checkAuth checks whether etcd rejects this process, and reports the result to [Settings].AuthFailures.
@@ -92,14 +145,6 @@ func (m *monitor) listNodes(ctx context.Context) bool {
 		return false
 	}
 
-	// If an endpoint now belongs to another cluster, the response may come from there. Its nodes must not replace ours,
-	// and chooseEndpoints must find that endpoint.
-	if id := listed.Header.GetClusterId(); m.clusterID == 0 {
-		m.clusterID = id
-	} else if id != m.clusterID {
-		return true
-	}
-
 	var advertised []string
 	var voters []uint64
 	for _, node := range listed.Members {
@@ -120,61 +165,102 @@ func (m *monitor) listNodes(ctx context.Context) bool {
 	return hasChanged
 }
 
-// chooseEndpoints probes all endpoints and selects the client's. It changes nothing if none responds.
+// chooseEndpoints probes all endpoints and selects the client's. It drops none unless our cluster or its successor
+// responds.
 func (m *monitor) chooseEndpoints(ctx context.Context) {
+	headers := m.probeEndpoints(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+
+	oursResponds := m.oursResponds(ctx, headers)
+	hasMoved := !oursResponds && m.followSuccessor(headers)
+	if ctx.Err() != nil {
+		return
+	}
+
+	m.reportOthers(headers, oursResponds || hasMoved)
+	m.probeFailed = len(headers) == 0
+	if m.probeFailed {
+		m.retryRivals()
+	}
+
+	if !oursResponds && !hasMoved {
+		return
+	}
+
+	ours, _ := m.conn.pin.get()
+	for endpoint, header := range headers {
+		if header.GetClusterId() == ours {
+			m.nodeAt[endpoint] = header.GetMemberId()
+			delete(m.rivalAt, endpoint)
+		} else {
+			m.rivalAt[endpoint] = header
+		}
+	}
+
+	// If one address stands for all nodes, the probe may have reached another cluster there, although the client has not.
+	if usable := m.usableEndpoints(headers, m.conn.Client.Endpoints()); len(usable) > 0 {
+		m.use(usable)
+	}
+
+	if hasMoved {
+		m.listNodes(ctx)
+	}
+}
+
+// retryRivals uses the configured endpoints again that were dropped for another cluster. If ours is restored at such an
+// address, a probe needs a token from there, and the client authenticates only at the endpoints that it uses.
+func (m *monitor) retryRivals() {
+	inUse := m.conn.Client.Endpoints()
+	for _, endpoint := range m.conn.settings.Endpoints {
+		if _, wasForeign := m.rivalAt[endpoint]; wasForeign && !slices.Contains(inUse, endpoint) {
+			inUse = append(inUse, endpoint)
+		}
+	}
+
+	m.use(inUse)
+}
+
+// use sets the client's endpoints.
+func (m *monitor) use(endpoints []string) {
+	if !slices.Equal(endpoints, m.conn.Client.Endpoints()) {
+		m.conn.log.Info("etcd endpoints changed", zap.Strings("in_use", endpoints))
+		m.conn.Client.SetEndpoints(endpoints...)
+	}
+}
+
+// probeEndpoints returns a header from each configured or advertised endpoint that responds.
+func (m *monitor) probeEndpoints(ctx context.Context) map[string]*pb.ResponseHeader {
 	m.probedAt = time.Now()
 
 	bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
 	configured := m.conn.settings.Endpoints
-	clusters := make(map[string]uint64) // the cluster ID of each endpoint that responds
+	headers := make(map[string]*pb.ResponseHeader)
 	var failures []error
 	for result := range m.conn.requestStatus(bounded, slices.Concat(configured, m.advertised)) {
 		if result.err == nil {
-			clusters[result.endpoint] = result.status.Header.GetClusterId()
-			m.nodeAt[result.endpoint] = result.status.Header.GetMemberId()
+			headers[result.endpoint] = result.status.Header
 		} else if slices.Contains(configured, result.endpoint) {
 			failures = append(failures, result.err)
 		}
 	}
 
-	if ctx.Err() != nil || len(clusters) == 0 {
-		return
-	}
-
-	if len(failures) > 0 {
+	ours, _ := m.conn.pin.get()
+	if len(failures) > 0 && hasCluster(headers, ours) && ctx.Err() == nil {
 		m.conn.log.Warn("some etcd endpoints cannot be used, continuing with the others", zap.Errors("errors", failures),
 			zap.Strings("advertised", m.advertised))
 	}
 
-	// If only other clusters respond, ours was replaced, as by a restore. Excluding them could leave the client without
-	// endpoints. So we start over with the configured ones, and the next listing sets the cluster ID.
-	if !slices.Contains(slices.Collect(maps.Values(clusters)), m.clusterID) {
-		m.clusterID = 0
-		clear(m.nodeAt)
-
-		// If the process has outlived the configured endpoints, it has only those that it has discovered.
-		responds := func(endpoint string) bool { return clusters[endpoint] != 0 }
-		if !slices.ContainsFunc(configured, responds) && slices.ContainsFunc(m.conn.Client.Endpoints(), responds) {
-			m.listNodes(ctx)
-			return
-		}
-
-		m.advertised = nil
-		clear(clusters)
-	}
-
-	inUse := m.usableEndpoints(clusters, m.conn.Client.Endpoints())
-	if !slices.Equal(inUse, m.conn.Client.Endpoints()) {
-		m.conn.log.Info("etcd endpoints changed", zap.Strings("in_use", inUse))
-		m.conn.Client.SetEndpoints(inUse...)
-	}
+	return headers
 }
 
-// usableEndpoints returns the endpoints that the client should use, given the cluster ID of each one that responds.
-func (m *monitor) usableEndpoints(clusters map[string]uint64, inUse []string) []string {
+// usableEndpoints returns the endpoints that the client should use, given a header from each one that responds.
+func (m *monitor) usableEndpoints(headers map[string]*pb.ResponseHeader, inUse []string) []string {
 	configured := m.conn.settings.Endpoints
+	ours, _ := m.conn.pin.get()
 
 	// A node that we have not reached yet may have taken a removed one's place, behind a Service that does not route yet.
 	reached := slices.Collect(maps.Values(m.nodeAt))
@@ -183,25 +269,30 @@ func (m *monitor) usableEndpoints(clusters map[string]uint64, inUse []string) []
 	// A configured endpoint that is down stays in use, because it may come back. But if its node was removed, another
 	// service may get the address. It would receive our requests, and its TLS errors would count as etcd's rejections.
 	usable := slices.DeleteFunc(slices.Clone(configured), func(endpoint string) bool {
-		if id, responds := clusters[endpoint]; responds {
-			return id != m.clusterID
+		if header, responds := headers[endpoint]; responds {
+			return header.GetClusterId() != ours
+		}
+
+		// Another cluster's node may only be restarting, or reject our token.
+		if _, wasForeign := m.rivalAt[endpoint]; wasForeign {
+			return true
 		}
 
 		node, isKnown := m.nodeAt[endpoint]
-		wasRemoved := isKnown && !slices.Contains(m.voters, node)
+		wasRemoved := isKnown && len(m.voters) > 0 && !slices.Contains(m.voters, node)
 
 		return wasRemoved && hasReachedAll
 	})
 
-	isDownOrForeign := func(endpoint string) bool { return clusters[endpoint] != m.clusterID }
+	isDownOrForeign := func(endpoint string) bool { return headers[endpoint].GetClusterId() != ours }
 	if !slices.ContainsFunc(configured, isDownOrForeign) {
 		return usable
 	}
 
 	for _, address := range m.advertised {
 		// If we dropped nodes that are restarting, we could be left with one until the next probe, and that one could hang.
-		id, responds := clusters[address]
-		isUsable := id == m.clusterID || (!responds && slices.Contains(inUse, address))
+		header, responds := headers[address]
+		isUsable := header.GetClusterId() == ours || (!responds && slices.Contains(inUse, address))
 
 		if isUsable && !slices.Contains(configured, address) {
 			usable = append(usable, address)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -14,19 +15,25 @@ func TestUsableEndpoints_FollowNodes(t *testing.T) {
 	const ours, foreign = 1, 2
 
 	// The process has started with the nodes 10 and 11, at the addresses a and b.
+	conn := &Connection{settings: Settings{Endpoints: []string{"a", "b"}}}
+	conn.pin.set(nil, &pb.ResponseHeader{ClusterId: ours})
 	m := &monitor{
-		conn:       &Connection{settings: Settings{Endpoints: []string{"a", "b"}}},
-		clusterID:  ours,
+		conn:       conn,
 		advertised: []string{"a", "b"},
 		voters:     []uint64{10, 11},
 		nodeAt:     map[string]uint64{"a": 10, "b": 11},
 	}
 
 	inUse := m.conn.settings.Endpoints
-	requireUsable := func(responses map[string]uint64, want ...string) {
+	requireUsable := func(clusters map[string]uint64, want ...string) {
 		t.Helper()
 
-		inUse = m.usableEndpoints(responses, inUse)
+		headers := make(map[string]*pb.ResponseHeader)
+		for endpoint, id := range clusters {
+			headers[endpoint] = &pb.ResponseHeader{ClusterId: id}
+		}
+
+		inUse = m.usableEndpoints(headers, inUse)
 		require.Equal(t, want, inUse)
 	}
 
@@ -58,16 +65,31 @@ func TestChooseEndpoints_KeepsDiscoveredOneAfterRestore(t *testing.T) {
 	discovered := etcdtest.Start(t).Node(0).Endpoint()
 	client := etcdtest.NewClient(t, []string{discovered})
 
-	// A restore has changed the ID of the cluster there.
-	m := &monitor{
-		conn:       &Connection{Client: client, settings: Settings{Endpoints: []string{gone}}, log: zap.NewNop()},
-		clusterID:  1,
-		advertised: []string{discovered},
-		nodeAt:     make(map[string]uint64),
-	}
+	// A restore has changed the ID of the cluster there, and has raised its revision.
+	conn := &Connection{Client: client, settings: Settings{Endpoints: []string{gone}}, log: zap.NewNop()}
+	conn.pin.set(client.ActiveConnection(), &pb.ResponseHeader{ClusterId: 1, Revision: -1_000_000_000})
+	m := &monitor{conn: conn, advertised: []string{discovered}, nodeAt: make(map[string]uint64)}
 
 	for range 2 {
 		m.chooseEndpoints(t.Context())
 		require.Contains(t, client.Endpoints(), discovered)
 	}
+}
+
+// A single node is replaced, and then again before the monitor has listed its successor's nodes.
+func TestFollowSuccessor_NeedsNoListingOfSingleNode(t *testing.T) {
+	t.Parallel()
+
+	endpoints := []string{"127.0.0.1:1"}
+	conn := &Connection{Client: etcdtest.NewClient(t, endpoints), settings: Settings{Endpoints: endpoints}, log: zap.NewNop()}
+	conn.pin.set(nil, &pb.ResponseHeader{ClusterId: 1, MemberId: 10})
+	m := &monitor{conn: conn, nodeAt: map[string]uint64{endpoints[0]: 10}}
+	next := map[string]*pb.ResponseHeader{endpoints[0]: {ClusterId: 2, MemberId: 20}}
+
+	require.True(t, m.followSuccessor(next))
+
+	// If two nodes of that cluster have responded, one of them may still have its data.
+	m.nodeAt[endpoints[0]] = 20
+	require.NoError(t, conn.pin.check(nil, &pb.StatusResponse{Header: &pb.ResponseHeader{ClusterId: 2, MemberId: 21}}))
+	require.False(t, m.followSuccessor(map[string]*pb.ResponseHeader{endpoints[0]: {ClusterId: 3, MemberId: 30}}))
 }

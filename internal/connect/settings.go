@@ -35,7 +35,8 @@ type Settings struct {
 	DialTimeout time.Duration
 	Wait        bool
 
-	// Unmonitored disables the monitor, which tracks etcd's nodes and detects authentication failures.
+	// Unmonitored disables the monitor, which tracks etcd's nodes and detects authentication failures. The client then
+	// accepts responses from any cluster.
 	Unmonitored bool
 
 	// FromVariables makes errors name environment variables instead of flags.

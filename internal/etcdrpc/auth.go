@@ -164,9 +164,9 @@ func (l *Interceptor) InterceptStream(
 	onReceive := func(message any, err error) {
 		// If etcd restarts, it forgets its tokens, and the client would reopen its gRPC streams with an invalid one. So a
 		// gRPC stream that breaks expires the token. They also break when etcd has no leader, but then it keeps its
-		// tokens, and authenticating again would only add load.
+		// tokens, and authenticating again would only add load. The same goes for a client that keeps refusing a cluster.
 		isBroken := err != nil && !errors.Is(err, io.EOF) && ctx.Err() == nil
-		mayHaveRestarted := isBroken && !errors.Is(Classify(err), tenure.ErrNoLeader)
+		mayHaveRestarted := isBroken && !errors.Is(Classify(err), tenure.ErrNoLeader) && !isOtherCluster(err)
 		if mayHaveRestarted || rejectsWatchToken(message) {
 			l.expire(number)
 		}

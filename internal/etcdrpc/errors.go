@@ -82,6 +82,19 @@ func isFromPath(err error) bool {
 	return isStatus && received.Code() != codes.Canceled && !IsFromEtcd(err) && !TooLarge(err)
 }
 
+// OtherCluster returns the error that replaces a response from another cluster than the client's. To etcd's client and
+// to [Classify], it is a lost connection.
+func OtherCluster(id, expected uint64) error {
+	return status.Errorf(codes.Unavailable, "%s: its ID is %x, expected %x", textOtherCluster, id, expected)
+}
+
+const textOtherCluster = "another etcd cluster has responded"
+
+func isOtherCluster(err error) bool {
+	_, text := describe(err)
+	return strings.HasPrefix(text, textOtherCluster)
+}
+
 // IsFromEtcd reports whether err is a response of etcd itself. Nearly all of its messages begin with the name of one of
 // its packages.
 func IsFromEtcd(err error) bool {

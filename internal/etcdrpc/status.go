@@ -11,6 +11,10 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
+// RestoreJump is how far the revision can advance between two responses without a restore. etcd's documentation
+// recommends --bump-revision 1000000000, and writes would take hours to get half as far.
+const RestoreJump = 500_000_000
+
 // probeCopiesAfter is how long a probe waits for one node before it asks others. A member waits only twice as long for
 // the alarms.
 const probeCopiesAfter = 250 * time.Millisecond
