@@ -73,7 +73,30 @@ func newRequests(client *clientv3.Client) *requests {
 	}
 }
 
+// grant returns a lease whose TTL holds on every etcd node.
+//
+// Each node raises a short TTL to its own minimum, which depends on its election timeout. The grant reports the figure
+// of the node that was asked, but renewals and the expiry use the leader's. If we asked for 10 s and trusted a grant of
+// 15 s, the leader could delete the lease 5 s early. So a TTL counts only if we have asked for it.
 func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrantResponse, error) {
+	for {
+		asked := max(ttl, knownShortestTTL(r.shared.client))
+		granted, err := r.grantOnce(ctx, asked)
+
+		raised := time.Duration(granted.GetTTL()) * time.Second
+		if err != nil || raised <= asked {
+			return granted, err
+		}
+
+		// If the revocation fails, the lease expires. It has no keys.
+		_ = r.revoke(ctx, clientv3.LeaseID(granted.GetID()))
+
+		rememberShortestTTL(r.shared.client, raised)
+		ttl = raised
+	}
+}
+
+func (r *requests) grantOnce(ctx context.Context, ttl time.Duration) (*pb.LeaseGrantResponse, error) {
 	sent := time.Now()
 	granted, err := r.leases.LeaseGrant(
 		clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})

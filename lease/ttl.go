@@ -36,15 +36,11 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 
 	defer r.shared.probing.Release(1)
 
-	clients.Lock()
-	shortest, known := clients.shortestTTLs[r.shared.client]
-	clients.Unlock()
-
-	if known {
+	if shortest := knownShortestTTL(r.shared.client); shortest > 0 {
 		return shortest, nil
 	}
 
-	granted, err := r.grant(ctx, minTTL)
+	granted, err := r.grantOnce(ctx, minTTL)
 	if err != nil {
 		return 0, err
 	}
@@ -52,16 +48,29 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 	// If the revocation fails, the lease expires. It has no keys.
 	_ = r.revoke(ctx, clientv3.LeaseID(granted.GetID()))
 
-	shortest = time.Duration(granted.GetTTL()) * time.Second
+	shortest := time.Duration(granted.GetTTL()) * time.Second
 	rememberShortestTTL(r.shared.client, shortest)
 	return shortest, nil
+}
+
+// knownShortestTTL returns the highest minimum that an etcd node has applied to a grant of this client, or 0.
+func knownShortestTTL(client *clientv3.Client) time.Duration {
+	clients.Lock()
+	defer clients.Unlock()
+
+	return clients.shortestTTLs[client]
 }
 
 func rememberShortestTTL(client *clientv3.Client, shortest time.Duration) {
 	clients.Lock()
 	defer clients.Unlock()
 
-	clients.shortestTTLs[client] = shortest
+	previous, isKnown := clients.shortestTTLs[client]
+	clients.shortestTTLs[client] = max(previous, shortest)
+	if isKnown {
+		return
+	}
+
 	context.AfterFunc(client.Ctx(), func() {
 		clients.Lock()
 		defer clients.Unlock()

@@ -124,6 +124,44 @@ func TestDefaultTTL_OutlastsElection(t *testing.T) {
 	})
 }
 
+// The follower that grants the lease raises its TTL to 7 s. The leader would keep it for only the 2 s that were asked.
+func TestGrant_HoldsOnNodesWithShorterElectionTimeout(t *testing.T) {
+	t.Parallel()
+
+	cluster := etcdtest.StartCluster(t, 3, func(cfg *embed.Config) {
+		if cfg.Name == "member2" {
+			cfg.TickMs = 1000
+			cfg.ElectionMs = 5000
+		}
+	})
+	require.NotEqual(t, 2, cluster.Leader())
+
+	var grants atomic.Int64
+	countGrants := interceptCalls(func(_ context.Context, call unaryCall) error {
+		if _, isGrant := call.request.(*pb.LeaseGrantRequest); isGrant {
+			grants.Add(1)
+		}
+
+		return call.send()
+	})
+	client := etcdtest.NewClient(t, cluster.Endpoints()[2:], countGrants)
+
+	for range 2 {
+		keeper, err := NewKeeper(testContext(t), client, &Options{TTL: 2 * time.Second})
+		require.NoError(t, err)
+
+		// The leader keeps the lease for as long as the keeper trusts it.
+		term := awaitTerm(t, keeper)
+		renewed, err := client.KeepAliveOnce(testContext(t), term.ID())
+		require.NoError(t, err)
+		require.Greater(t, term.TTL(), 2*time.Second)
+		require.Equal(t, term.TTL(), time.Duration(renewed.TTL)*time.Second)
+		require.NoError(t, keeper.Close(testContext(t)))
+	}
+
+	require.EqualValues(t, 3, grants.Load(), "only the client's first lease needs a second grant")
+}
+
 func withRaftTiming(heartbeatMs, electionMs uint) etcdtest.Option {
 	return func(cfg *embed.Config) {
 		cfg.TickMs = heartbeatMs
