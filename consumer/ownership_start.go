@@ -154,17 +154,20 @@ func (o *ownership[T]) startWithoutCheckpoint(start Start, bounds Bounds) tenure
 }
 
 // logStart reports the first partition that starts without a checkpoint, and the first that may thereby pass over
-// events. If a deploy has changed the group's name by accident, nothing else shows that.
+// events. If a deploy has changed the group's name by accident, or etcd has lost its data while the fleet was
+// stopped, nothing else shows that.
 func (o *ownership[T]) logStart(where string, passesEvents bool) {
 	start := zap.String("start", where)
+	remedy := zap.String("remedy", "if it has run before, either its name or host name has changed "+
+		"(docs/operations/rename-group.md), or etcd has lost its data (docs/runbooks/etcd-lost.md)")
+
 	if !passesEvents {
-		o.consumer.loggedStart.Do(func() { o.log.Info("group has no checkpoint", start) })
+		o.consumer.loggedStart.Do(func() { o.log.Info("group has no checkpoint", start, remedy) })
 		return
 	}
 
 	o.consumer.loggedPassing.Do(func() {
-		o.log.Warn("group has no checkpoint, passing over any events before its start", start,
-			zap.String("remedy", "if it had another name or host name before, see docs/operations/rename-group.md"))
+		o.log.Warn("group has no checkpoint, passing over any events before its start", start, remedy)
 	})
 }
 

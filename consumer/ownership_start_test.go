@@ -758,6 +758,7 @@ func TestStart_WithoutCheckpointIsLoggedOnce(t *testing.T) {
 			logged := w.logged("group has no checkpoint")
 			require.Len(t, logged, 1)
 			require.Equal(t, test.want, logged[0].Level)
+			require.Contains(t, logged[0].ContextMap()["remedy"], "etcd has lost its data")
 		})
 	}
 }

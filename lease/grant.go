@@ -103,10 +103,24 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.cluster.forgetRaftTerm()
 	t.clusterErr = k.cluster.observe(granted.GetHeader(), true, minRevision)
 	if t.clusterErr != nil {
+		k.logLostData(minRevision, granted.GetHeader().GetRevision())
+
 		// The lease is valid in the cluster that has granted it, so the keeper follows that cluster from now on.
 		k.cluster.forget()
 		return t, k.cluster.observe(granted.GetHeader(), true, 0)
 	}
 
 	return t, nil
+}
+
+// logLostData reports a revision that went back, which the documented restore avoids. To the dependent, an etcd that
+// has come back empty looks like one in which its group has never run, so only the keeper can tell.
+func (k *Keeper) logLostData(before, now int64) {
+	if now >= before {
+		return
+	}
+
+	k.log.Error("etcd has lost data, checkpoints may be missing and fencing tokens may repeat",
+		zap.Int64("revision", now), zap.Int64("earlier_revision", before),
+		zap.String("remedy", "unless you have replaced etcd on purpose, see docs/runbooks/etcd-lost.md"))
 }
