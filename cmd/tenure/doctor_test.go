@@ -112,7 +112,7 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 		"If it is already running, it may be unable to connect to etcd",
 		"problem: partition 0 is failing: no database\n",
 		"To retry immediately:\n  tenure partition retry local/orders/billing 0\n",
-		"note: member pod-2 is cordoned by ann@laptop 1d05h ago: node goes (for another 1d05h)",
+		"note: member pod-2 is cordoned by ann@laptop 1d05h ago: node goes (for at least another 1d05h)",
 		"note: partition 4 is paused by ann@laptop 1d05h ago: poisoned event",
 		"note: partition 1 is pinned to pod-2: it has the cache",
 		"warning: partition 2 is moving from pod-10 to pod-2, and not released yet\n",

@@ -18,8 +18,8 @@ import (
 // SetControl sets a control on members or partitions, given their owner ids or partition ids. It replaces their
 // existing controls of the same kind. Names that do not exist yet are allowed.
 //
-// If the control has an ExpiresAt, SetControl puts it on a lease, so that etcd deletes it at that time. etcd's minimum
-// TTL applies. SetControl sets SetAt.
+// If the control has an ExpiresAt, SetControl puts it on a lease, so that etcd deletes it at that time, or later
+// after an election. etcd's minimum TTL applies. SetControl sets SetAt.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [tenure.ErrClosed]; ctx's error, with
 // [tenure.ErrOutcomeUnknown] if some controls may have been set, or may still be until the group's controls are changed

@@ -40,7 +40,8 @@ func (f *operatorFlags) define(command *cobra.Command) {
 	flags := command.Flags()
 	if f.sets {
 		flags.StringVar(&f.reason, "reason", "", "reason to record; other commands display it")
-		flags.DurationVar(&f.lasts, "for", 0, "undo this automatically after this long; 0 means never")
+		flags.DurationVar(&f.lasts, "for", 0,
+			"undo this after at least this long: a new etcd leader starts it over; 0 means never")
 	}
 
 	if f.until != "" {
