@@ -27,8 +27,8 @@ func edit(of, file, before, after string) build.Edit {
 // All returns all defects.
 func All() []Defect {
 	byArea := slices.Concat(
-		concurrency(), loops(), outages(), formerLeaders(), starts(), ends(), exactlyOnce(), jobs(),
-		planning(), checks(), directories(), gateway(),
+		concurrency(), loops(), outages(), formerLeaders(), secondClusters(), starts(), ends(), exactlyOnce(),
+		jobs(), planning(), checks(), directories(), gateway(),
 	)
 
 	return slices.Concat(byArea, []Defect{

@@ -158,10 +158,10 @@ func TestAlerts_PageOnlyForStoppedFleets(t *testing.T) {
 	}
 }
 
-func TestAlerts_AtMostSevenAreCritical(t *testing.T) {
+func TestAlerts_AtMostEightAreCritical(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/chart/files/alerts.yaml")
 	require.NoError(t, err)
-	require.LessOrEqual(t, strings.Count(string(text), "severity: critical"), 7)
+	require.LessOrEqual(t, strings.Count(string(text), "severity: critical"), 8)
 }
 
 // Prometheus cannot quote a label for a shell, so no text has both a command and a label.

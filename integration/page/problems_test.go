@@ -53,7 +53,7 @@ func TestPage_ExplainsProblems(t *testing.T) {
 		b.Run(`location.hash = "`+address+`"`, nil)
 		b.Shows("#cut", "etcd is out of space")
 		b.Shows("#cut", "etcdctl compact ")
-		b.Shows("#live", "nothing is stored")
+		b.Shows("#live", "etcd has a problem")
 		b.Await(`!document.body.classList.contains("old")`) // The page still shows the present.
 		look("full" + strings.ReplaceAll(address, "#", ""))
 	}

@@ -75,6 +75,16 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/lost-leases.md
           summary: "{{ $labels.instance }} cannot reach etcd, or etcd rejects writes"
           description: Fleets may have stopped, and the monitor's other alerts are unreliable. Run tenure doctor.
+      - alert: TenureEtcdHasTwoClusters
+        # The fleets keep running, so no other alert may fire. But the real cluster has lost a node without knowing it.
+        expr: max without (instance, pod) (last_over_time(tenure_monitor_etcd_foreign_endpoints[2m])) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/runbooks/etcd-two-clusters.md
+          summary: The endpoints of etcd lead to different clusters
+          description: A node may have lost its data, and formed its own cluster. Run tenure doctor to see which one.
       - alert: TenureMonitorGone
         # If the monitor was removed on purpose, this ends after six hours. One that keeps restarting is no better than
         # none, because its clocks start over each time.

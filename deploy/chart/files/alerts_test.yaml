@@ -57,6 +57,9 @@ tests:
       - { series: 'tenure_member_ready{group="well",instance="b"}', values: "1x60" }
       - { series: 'tenure_monitor_etcd_up{job="sick",group="sick"}', values: "0x60" }
       - { series: 'tenure_monitor_etcd_up{job="well",group="well"}', values: "1x44 0 1x15" }
+      - { series: 'tenure_monitor_etcd_foreign_endpoints{group="sick",instance="m-0",pod="m-0"}', values: "0x40 1x20" }
+      - { series: 'tenure_monitor_etcd_foreign_endpoints{group="sick",instance="m-1",pod="m-1"}', values: "0x40 1x20" }
+      - { series: 'tenure_monitor_etcd_foreign_endpoints{group="well",instance="m-0",pod="m-0"}', values: "0x44 1 0x15" } # a restore
       - { series: 'tenure_monitor_etcd_compacts{group="sick",instance="m-0",pod="m-0"}', values: "0x60" }
       - { series: 'tenure_monitor_etcd_quota_remaining_seconds{group="sick",instance="m-0",pod="m-0"}', values: "7000-60x60" }
       - { series: 'tenure_monitor_etcd_compacts{group="well",instance="m-0",pod="m-0"}', values: "1x60" }
@@ -111,6 +114,7 @@ tests:
         eval_time: 45m
         exp_samples:
           - { labels: '{alertname="TenureMemberNotReady",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureEtcdHasTwoClusters",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureGroupWithoutPlanner",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureCheckFails",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureMemberSuspect",group="sick"}', value: 1 }

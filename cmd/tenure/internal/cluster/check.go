@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
@@ -41,6 +42,9 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) inspect.Et
 
 // Check tests whether a fleet can currently use etcd: whether it serves reads and commits writes. It changes nothing.
 func (c *Checker) Check(ctx context.Context) (found inspect.Etcd) {
+	// The requests below may be the first to reach another cluster.
+	defer func() { found.ForeignEndpoints = connect.ForeignEndpoints(c.client) }()
+
 	_, err := etcdrpc.Probe(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) {
 		return c.client.Get(ctx, c.settings.Prefix+"/", clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
 	})

@@ -34,6 +34,9 @@ type Cluster struct {
 	// Client is the client. Close closes it.
 	Client *clientv3.Client
 
+	// Endpoints are the configured endpoints, or that of the --dev etcd.
+	Endpoints []string
+
 	// Certificate is the client certificate at the time of Connect, or nil if there is none.
 	Certificate *x509.Certificate
 
@@ -81,6 +84,7 @@ func (c *Cluster) open(ctx context.Context, log *zap.Logger) (err error) {
 	}
 
 	c.Client = connection.Client
+	c.Endpoints = settings.Endpoints
 	c.Certificate = connection.Certificate()
 	c.revision = connection.Revision
 

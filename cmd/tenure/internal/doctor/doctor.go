@@ -20,6 +20,9 @@ type Config struct {
 	User    string // etcd user; "" without a password
 	Private bool   // only this user can connect to the etcd
 
+	// Endpoints are the configured endpoints. Client has dropped those that lead to another cluster.
+	Endpoints []string
+
 	// Certificate is the client certificate of Client, or nil if it has none.
 	Certificate *x509.Certificate
 

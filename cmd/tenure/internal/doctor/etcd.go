@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -31,7 +32,10 @@ func (e *examination) nodes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	endpoints := e.Client.Endpoints()
+	isConfigured := func(endpoint string) bool { return slices.Contains(e.Endpoints, endpoint) }
+	discovered := slices.DeleteFunc(e.Client.Endpoints(), isConfigured)
+	endpoints := slices.Concat(e.Endpoints, discovered)
+
 	statuses := make([]*clientv3.StatusResponse, len(endpoints))
 	errs := make([]error, len(endpoints))
 
@@ -43,6 +47,7 @@ func (e *examination) nodes(ctx context.Context) {
 	requests.Wait()
 
 	leaders := make(map[uint64]bool)
+	clusters := make(map[uint64][]string) // descriptions of the endpoints, by cluster ID
 	for i, endpoint := range endpoints {
 		status := statuses[i]
 		if err := errs[i]; err != nil {
@@ -51,8 +56,15 @@ func (e *examination) nodes(ctx context.Context) {
 			continue
 		}
 
+		id := status.Header.GetClusterId()
+		clusters[id] = append(clusters[id], fmt.Sprintf("%s (revision %d)", endpoint, status.Header.GetRevision()))
 		leaders[status.Leader] = true
 		e.node(endpoint, status)
+	}
+
+	if len(clusters) > 1 {
+		e.reportClusters(clusters)
+		return
 	}
 
 	// A node that has no leader reports the ID 0.
@@ -60,6 +72,17 @@ func (e *examination) nodes(ctx context.Context) {
 		e.advise(inspect.Problem, "etcd", "its nodes do not agree on a leader",
 			advice.Text("The network between them may be partitioned."), inspect.EtcdStatus())
 	}
+}
+
+// reportClusters reports that the endpoints lead to several clusters, which have different leaders as well.
+func (e *examination) reportClusters(clusters map[uint64][]string) {
+	found := make([]string, 0, len(clusters))
+	for _, id := range slices.Sorted(maps.Keys(clusters)) {
+		found = append(found, fmt.Sprintf("cluster ID %x at %s", id, strings.Join(clusters[id], " and ")))
+	}
+
+	e.report(inspect.Problem, "etcd", "its endpoints lead to different clusters: "+strings.Join(found, "; "),
+		"A node may have lost its data, and formed its own. Follow docs/runbooks/etcd-two-clusters.md.")
 }
 
 func (e *examination) node(endpoint string, status *clientv3.StatusResponse) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
@@ -21,6 +22,9 @@ type Etcd struct {
 
 	// ReadOnly is set if this user has only read access, which is enough for a monitor but not for a fleet.
 	ReadOnly bool
+
+	// ForeignEndpoints is the number of endpoints that lead to another cluster, which this process does not use.
+	ForeignEndpoints int
 
 	// Last is when etcd last responded. It may be zero.
 	Last time.Time
@@ -47,7 +51,14 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	case e.Unavailable != nil:
 		f.What = fmt.Sprintf("etcd has not responded for %v. This is how it was at %s.",
 			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
+		if e.ForeignEndpoints > 0 {
+			f.What += " Another etcd cluster responds in its place."
+		}
+
 		f.Do = append(Say("Handlers stop when their leases expire, and resume when etcd is back."), runDoctor())
+	case e.ForeignEndpoints > 0:
+		f.What = "etcd's endpoints lead to different clusters. A node may have lost its data, and formed its own."
+		f.Do = []advice.Advice{runDoctor()}
 	case e.ReadOnly && slices.ContainsFunc(all, lacksMembers):
 		f.What = "a group has no members, and this etcd user may only read. A fleet cannot run as the same user."
 		f.Do = Say("Give the fleet its own user: see docs/etcd/access-control.md.")

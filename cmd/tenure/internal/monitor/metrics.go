@@ -26,6 +26,8 @@ func (*Metrics) Describe(chan<- *prometheus.Desc) {}
 // Collect implements [prometheus.Collector].
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 	gauge(to, "etcd_up", "1 if etcd has responded within the last 15 s, and accepts writes.", flag(m.Pulse.IsUp()), nil)
+	gauge(to, "etcd_foreign_endpoints", "Endpoints that lead to another etcd cluster than the monitor's.",
+		float64(m.Pulse.State().ForeignEndpoints), nil)
 	m.Quota.collect(to)
 
 	now := time.Now()

@@ -63,10 +63,10 @@ const serveExamples = `  # Try a Python consumer that starts at the earliest eve
   tenure serve --dev --start earliest -- python consumer.py
 
   # Run a Java consumer that reads AZURE_STORAGE_CONNECTION_STRING, from the earliest event
-  tenure serve --endpoints etcd:2379 --partitions 32 --start earliest -- java -jar billing.jar
+  tenure serve --endpoints localhost:2379 --partitions 32 --start earliest -- java -jar billing.jar
 
   # Be the Blob storage of another container in the pod
-  tenure serve --endpoints etcd:2379 --blob-listen 127.0.0.1:10000 --account-key-file key`
+  tenure serve --endpoints localhost:2379 --blob-listen 127.0.0.1:10000 --account-key-file key`
 
 // The values of --start.
 const (

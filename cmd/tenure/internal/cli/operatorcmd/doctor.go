@@ -68,7 +68,7 @@ func runDoctor(ctx context.Context, a *cli.App, f *outputFlags, ttl, stale time.
 		findings = doctor.Examine(ctx, doctor.Config{
 			Client: connected.Client, Store: store, Prefix: a.Etcd.Prefix, User: connect.RedactUser(a.Etcd.User),
 			Private: a.Etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.Etcd.Check(ctx, connected.Client),
-			Certificate: connected.Certificate,
+			Endpoints: connected.Endpoints, Certificate: connected.Certificate,
 		})
 
 		return ctx.Err()

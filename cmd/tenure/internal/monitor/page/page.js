@@ -485,7 +485,7 @@ const draw = () => {
   stopped = etcdSince || (cut ? heard + ahead : 0);
   document.body.classList.toggle("old", old);
   $("#live").className = old || banner ? "off" : heard ? "on" : "";
-  setText($("#live"), cut ? "disconnected" : old ? "etcd is unreachable" : banner ? "nothing is stored" : heard ? "live" : "connecting");
+  setText($("#live"), cut ? "disconnected" : old ? "etcd is unreachable" : banner ? "etcd has a problem" : heard ? "live" : "connecting");
   const lost = { what: `Disconnected from the monitor since ${clock(stopped)}. The page shows how it was then.`, do: [{ text: "Reconnecting ..." }] };
   showFindings($("#cut"), cut ? [lost] : banner ? [banner] : []);
   if (!heard) return;
