@@ -19,7 +19,8 @@ podSecurityContext:
 fullnameOverride: ""
 
 etcd:
-  # Do not use the etcd of the Kubernetes control plane: see deploy/README.md.
+  # Do not use the etcd of the Kubernetes control plane: see deploy/README.md. List each node, and not one Service for
+  # all of them: see docs/etcd.md#one-cluster.
   endpoints:
     - https://etcd-0.etcd:2379
     - https://etcd-1.etcd:2379

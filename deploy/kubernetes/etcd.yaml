@@ -1,5 +1,5 @@
 # A dedicated etcd for Tenure: three etcd nodes on three Kubernetes nodes, each with its own disk. Do not use the
-# control plane's etcd: see ../README.md.
+# control plane's etcd: see ../README.md. The first start also needs etcd-bootstrap.yaml.
 #
 # The Secret etcd-server-tls contains ca.crt, tls.crt and tls.key. The certificate needs both extended key usages
 # (client and server). It must cover localhost and every name that clients use, including from other namespaces: etcd,
@@ -77,7 +77,9 @@ spec:
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/etcd/data
-            - --initial-cluster=etcd-0=https://etcd-0.etcd:2380,etcd-1=https://etcd-1.etcd:2380,etcd-2=https://etcd-2.etcd:2380
+            # etcd reads this flag only if its volume is empty. Without etcd-bootstrap.yaml, the variable is not replaced,
+            # and such a node exits with "error setting up initial cluster": see docs/runbooks/etcd-node-lost.md.
+            - --initial-cluster=$(INITIAL_CLUSTER)
             - --initial-cluster-token=tenure
             - --initial-advertise-peer-urls=https://$(POD_NAME).etcd:2380
             - --advertise-client-urls=https://$(POD_NAME).etcd:2379
@@ -98,6 +100,10 @@ spec:
             - --auto-compaction-mode=periodic
             - --auto-compaction-retention=5m
             - --quota-backend-bytes=8589934592
+          envFrom:
+            - configMapRef:
+                name: etcd-bootstrap
+                optional: true
           env:
             - name: POD_NAME
               valueFrom:

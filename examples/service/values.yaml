@@ -1,6 +1,9 @@
 # Values for running this service with Tenure's chart. deploy/chart/values.yaml documents all others.
 etcd:
-  endpoints: [https://etcd.default:2379]
+  endpoints:
+    - https://etcd-0.etcd.default:2379
+    - https://etcd-1.etcd.default:2379
+    - https://etcd-2.etcd.default:2379
   tlsSecret: billing-etcd-tls
   clientCertificate: true
 fleet:

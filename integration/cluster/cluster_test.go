@@ -242,6 +242,10 @@ func TestCluster(t *testing.T) {
 		c.awaitProgress()
 		repeated = c.repeated()
 	})
+	step("an etcd node loses its volume", func(c *cluster) {
+		replaceEtcdNode(c)
+		repeated = c.repeated()
+	})
 	step("the registry is private", requirePrivateRegistry)
 	printers := startScaling(c) // The monitor needs half a minute to learn that no events arrive. The job runs meanwhile.
 	requirePods := silenceMonitor(c)

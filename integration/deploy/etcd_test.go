@@ -38,6 +38,7 @@ type etcdNodes struct {
 
 	program, secrets string
 	set              apps.StatefulSet
+	bootstrap        map[string]string   // the ConfigMap etcd-bootstrap; nil once it is deleted
 	replace          []*strings.Replacer // the addresses and folders of each member's arguments
 	processes        []*exec.Cmd
 	clients, peers   []string
@@ -58,8 +59,12 @@ func newEtcdNodesAt(t *testing.T, secrets, host string) *etcdNodes {
 		if o.Kind == "StatefulSet" && o.Metadata.Name == "etcd" {
 			m.set = decode[apps.StatefulSet](t, o)
 		}
+		if o.Kind == "ConfigMap" && o.Metadata.Name == "etcd-bootstrap" {
+			m.bootstrap = decode[core.ConfigMap](t, o).Data
+		}
 	}
 	require.Len(t, m.args(), 21)
+	require.Equal(t, "etcd-bootstrap", m.container().EnvFrom[0].ConfigMapRef.Name)
 	require.Equal(t, int32(3), *m.set.Spec.Replicas)
 	var addresses []string // pairs: a member's address in the manifest, and here
 	var own [][]string
@@ -85,13 +90,23 @@ func (m *etcdNodes) container() core.Container { return m.set.Spec.Template.Spec
 func (m *etcdNodes) args() []string            { return slices.Clone(m.container().Args) }
 
 // start starts an etcd node with the given arguments from the manifest.
-func (m *etcdNodes) start(i int, args []string) {
+func (m *etcdNodes) start(i int, args []string) (log *strings.Builder) {
 	m.Helper()
+
+	// Like Kubernetes, this leaves a reference to a missing variable unchanged.
+	environment := os.Environ()
+	references := []string{"$(POD_NAME)", fmt.Sprintf("etcd-%d", i)}
+	for name, value := range m.bootstrap {
+		environment = append(environment, name+"="+value)
+		references = append(references, "$("+name+")", value)
+	}
+
 	for n, arg := range args {
-		args[n] = m.replace[i].Replace(strings.ReplaceAll(arg, "$(POD_NAME)", fmt.Sprintf("etcd-%d", i)))
+		args[n] = m.replace[i].Replace(strings.NewReplacer(references...).Replace(arg))
 	}
 	member := testkit.Command(m.program, args...)
-	log := &strings.Builder{}
+	member.Env = environment
+	log = &strings.Builder{}
 	member.Stderr = log
 	require.NoError(m, member.Start())
 	m.processes[i] = member
@@ -102,6 +117,8 @@ func (m *etcdNodes) start(i int, args []string) {
 			m.Log(log.String()[max(0, log.Len()-2000):])
 		}
 	})
+
+	return log
 }
 
 // stop stops an etcd node as Kubernetes would.
@@ -192,10 +209,23 @@ func TestEtcd_FormsClusterWithTLS(t *testing.T) {
 			found, err := client.MemberList(t.Context())
 			require.NoError(t, err)
 			require.Len(t, found.Members, len(m.processes))
+			m.bootstrap = nil
 			m.stop(0)
 			m.start(0, m.args())
 			m.awaitReady(0)
 		})
+	}
+}
+
+// Two nodes that have lost their volumes while the third is down would form an empty cluster with the old ID.
+func TestEtcd_EmptyNodesExitAfterBootstrap(t *testing.T) {
+	m := newEtcdNodes(t, certificates["certificates.sh"](t))
+	m.bootstrap = nil
+
+	logs := []*strings.Builder{m.start(0, m.args()), m.start(1, m.args())}
+	for i, log := range logs {
+		require.Error(t, m.processes[i].Wait())
+		require.Contains(t, log.String(), "error setting up initial cluster")
 	}
 }
 
