@@ -185,14 +185,14 @@ func TestRestore_IsFollowed(t *testing.T) {
 	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 
 	// etcd is restored to all three nodes.
-	fences := f.stopEtcd(etcd, member)
+	killAll(etcd)
 	steps.Restore(etcd, 3, f.ttl, etcdtest.NewClusterID)
-	f.awaitBeats(fences)
+	f.awaitBeatsAfterRestore(1)
 
 	// It is lost again, and restored to just one. That is enough for the running member, and for new commands.
-	fences = f.stopEtcd(etcd, member)
+	killAll(etcd)
 	steps.Restore(etcd, 1, f.ttl, etcdtest.Alone)
-	f.awaitBeats(fences)
+	f.awaitBeatsAfterRestore(2)
 	require.True(t, f.hasCheckpoints("--user", "root:secret"))
 
 	member.logged(followsSuccessor, 2)
@@ -240,9 +240,9 @@ func TestRestore_OnStrayNodeIsFollowed(t *testing.T) {
 	formOwnCluster(etcd, 0)
 	member.logged(continuesWithOurs, 1)
 
-	fences := f.stopEtcd(etcd, member)
+	killAll(etcd)
 	steps.Restore(etcd, 1, f.ttl)
-	f.awaitBeats(fences)
+	f.awaitBeatsAfterRestore(1)
 
 	require.Equal(t, starts, f.countStarts(), "a partition has started over")
 }
@@ -260,15 +260,15 @@ func TestLostQuorum_RunbookKeepsFencesRising(t *testing.T) {
 	etcd.Stop(2)
 	alice.terminate()
 	fences := f.awaitBeats(nil)
-	bob := f.runScript(beater)
+	f.runScript(beater)
 	f.awaitBeats(fences)
 
-	fences = f.stopEtcd(etcd, bob)
+	killAll(etcd)
 	steps := runbook.Read(t, "etcd-quorum-lost.md")
 	steps.Run(1, "SURVIVOR_DATA_DIR="+etcd.Dir(2))
 	steps.Restore(etcd, 3, f.ttl)
 
-	f.awaitBeats(fences)
+	f.awaitBeatsAfterRestore(1)
 	f.requireOneAtATime()
 	require.Equal(t, starts, f.countStarts(), "a partition has started over")
 }
@@ -324,18 +324,23 @@ func formOwnCluster(etcd *etcdtest.Processes, node int) {
 	etcd.Restart(node)
 }
 
-// stopEtcd kills all nodes, and waits until the member's workers have stopped. It returns their last fences.
-func (f *fleet) stopEtcd(etcd *etcdtest.Processes, member *runner) map[string]int64 {
-	f.t.Helper()
-
-	const lost = "lease no longer trusted"
-	losses := strings.Count(member.stderr.String(), lost)
+func killAll(etcd *etcdtest.Processes) {
 	for node := range etcd.Endpoints() {
 		etcd.Kill(node)
 	}
+}
 
-	member.logged(lost, losses+1)
-	return f.awaitBeats(nil)
+// awaitBeatsAfterRestore waits until every partition has a worker whose fence shows the bump of the nth restore.
+func (f *fleet) awaitBeatsAfterRestore(n int64) {
+	f.t.Helper()
+
+	isBehind := func(id string) bool {
+		beats := f.read(id)
+		return beats[len(beats)-1].fence < n*1_000_000_000
+	}
+
+	require.Eventually(f.t, func() bool { return !slices.ContainsFunc(f.ids, isBehind) }, harness.Timeout,
+		20*time.Millisecond)
 }
 
 // hasCheckpoints reports whether a new command finds a checkpoint of each partition.

@@ -84,7 +84,7 @@ func (m *monitor) check(ctx context.Context, wasLost bool) (isLost bool) {
 
 	// The nodes are listed only if nothing else calls for a probe. Without a connection, that would just time out.
 	mustProbe := isUnreachable || time.Since(m.probedAt) > endpointInterval
-	if mustProbe || m.listNodes(round) || m.foreignEndpoints.Load() > 0 {
+	if mustProbe || m.listNodes(round) || m.awaitsRepair() {
 		m.chooseEndpoints(ctx)
 	}
 
@@ -96,6 +96,21 @@ func (m *monitor) check(ctx context.Context, wasLost bool) (isLost bool) {
 	}
 
 	return !pause(whileConnected, checkInterval)
+}
+
+// awaitsRepair reports whether another cluster responds, or its node may be about to return as a new one of ours. The
+// listing changes before that node serves requests, so the probe that follows can come too early.
+func (m *monitor) awaitsRepair() bool {
+	wasForeign := func(endpoint string) bool { return m.rivalAt[endpoint] != nil }
+	mayReturn := slices.ContainsFunc(m.conn.settings.Endpoints, wasForeign) && !m.hasReachedAll()
+
+	return m.foreignEndpoints.Load() > 0 || mayReturn
+}
+
+// hasReachedAll reports whether each voting node has responded at some endpoint.
+func (m *monitor) hasReachedAll() bool {
+	reached := slices.Collect(maps.Values(m.nodeAt))
+	return !slices.ContainsFunc(m.voters, func(node uint64) bool { return !slices.Contains(reached, node) })
 }
 
 // renewToken makes a client with a password authenticate, unless it has a recent token.
@@ -263,8 +278,7 @@ func (m *monitor) usableEndpoints(headers map[string]*pb.ResponseHeader, inUse [
 	ours, _ := m.conn.pin.get()
 
 	// A node that we have not reached yet may have taken a removed one's place, behind a Service that does not route yet.
-	reached := slices.Collect(maps.Values(m.nodeAt))
-	hasReachedAll := !slices.ContainsFunc(m.voters, func(node uint64) bool { return !slices.Contains(reached, node) })
+	hasReachedAll := m.hasReachedAll()
 
 	// A configured endpoint that is down stays in use, because it may come back. But if its node was removed, another
 	// service may get the address. It would receive our requests, and its TLS errors would count as etcd's rejections.

@@ -93,3 +93,23 @@ func TestFollowSuccessor_NeedsNoListingOfSingleNode(t *testing.T) {
 	require.NoError(t, conn.pin.check(nil, &pb.StatusResponse{Header: &pb.ResponseHeader{ClusterId: 2, MemberId: 21}}))
 	require.False(t, m.followSuccessor(map[string]*pb.ResponseHeader{endpoints[0]: {ClusterId: 3, MemberId: 30}}))
 }
+
+func TestAwaitsRepair_UntilStrayNodeHasReturned(t *testing.T) {
+	t.Parallel()
+
+	// The node at the address a has formed its own cluster, and was stopped. There is nothing to look for.
+	m := &monitor{
+		conn:    &Connection{settings: Settings{Endpoints: []string{"a", "b"}}},
+		voters:  []uint64{10, 11},
+		nodeAt:  map[string]uint64{"a": 10, "b": 11},
+		rivalAt: map[string]*pb.ResponseHeader{"a": {ClusterId: 2}},
+	}
+	require.False(t, m.awaitsRepair())
+
+	// It was added again under a new ID, but has not responded yet.
+	m.voters = []uint64{11, 12}
+	require.True(t, m.awaitsRepair())
+
+	m.nodeAt["a"] = 12
+	require.False(t, m.awaitsRepair())
+}
