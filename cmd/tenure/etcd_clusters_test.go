@@ -43,7 +43,7 @@ func TestStrayNode_IsIgnoredReportedAndAddedAgain(t *testing.T) {
 
 	// A node comes back empty, as a cluster of its own. The member notices, and the monitor raises the alert.
 	allNodes := etcd.Config(0).InitialCluster
-	formOwnCluster(etcd, 0)
+	formOwnCluster(etcd)
 	member.logged(continuesWithOurs, 1)
 	awaitServed(t, "http://"+address+"/metrics", "tenure_monitor_etcd_foreign_endpoints 1")
 	awaitServed(t, "http://"+address+"/metrics", "tenure_monitor_etcd_up 1")
@@ -62,7 +62,8 @@ func TestStrayNode_IsIgnoredReportedAndAddedAgain(t *testing.T) {
 	// The operator follows the runbooks.
 	blocks := runbook.Commands(t, "runbooks/etcd-two-clusters.md", "The steps")
 	require.Len(t, blocks, 1)
-	listed := command(t, nil, strings.Fields(strings.Replace(blocks[0], `"${STRAY_NODE:?}"`, etcd.Endpoints()[0], 1))[1:]...)
+	words := strings.Fields(strings.Replace(blocks[0], `"${STRAY_NODE:?}"`, etcd.Endpoints()[0], 1))
+	listed := command(t, nil, words[1:]...)
 	listed.require(t, exitOK)
 	require.NotContains(t, listed.stdout, "billing")
 
@@ -90,7 +91,7 @@ func TestStrayNode_IsNotJoinedDuringOutage(t *testing.T) {
 	f.awaitBeats(nil)
 	starts := f.awaitCheckpoints()
 
-	formOwnCluster(etcd, 0)
+	formOwnCluster(etcd)
 	member.logged(continuesWithOurs, 1)
 
 	// The real nodes hang, so only the stray node responds. The member loses its lease, and waits.
@@ -134,7 +135,7 @@ func TestStrayNode_IsNotJoinedBehindOneAddress(t *testing.T) {
 	starts := f.awaitCheckpoints()
 
 	// The connection breaks, and new ones lead to the stray node.
-	formOwnCluster(etcd, 0)
+	formOwnCluster(etcd)
 	service.SetTarget(strings.TrimPrefix(etcd.Endpoints()[0], "http://"))
 	service.Reset()
 	member.logged(waitsForOurs, 1)
@@ -159,7 +160,7 @@ func TestStrayNode_IsIgnoredWithPassword(t *testing.T) {
 	f.awaitBeats(nil)
 	starts := f.awaitCheckpoints("--user", "root:secret")
 
-	formOwnCluster(etcd, 0)
+	formOwnCluster(etcd)
 	member.logged(continuesWithOurs, 1)
 
 	for range 10 {
@@ -237,7 +238,7 @@ func TestRestore_OnStrayNodeIsFollowed(t *testing.T) {
 	steps := runbook.Read(t, "etcd-lost.md")
 	steps.Variables = []string{"ETCDCTL_USER=root:secret"}
 	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[1])
-	formOwnCluster(etcd, 0)
+	formOwnCluster(etcd)
 	member.logged(continuesWithOurs, 1)
 
 	killAll(etcd)
@@ -318,10 +319,10 @@ func TestDev_IsWipedUnderRunningMember(t *testing.T) {
 	}
 }
 
-// formOwnCluster makes a node come back without its data, as a cluster of its own.
-func formOwnCluster(etcd *etcdtest.Processes, node int) {
-	etcd.Wipe(node, etcdtest.Alone)
-	etcd.Restart(node)
+// formOwnCluster makes the first node come back without its data, as a cluster of its own.
+func formOwnCluster(etcd *etcdtest.Processes) {
+	etcd.Wipe(0, etcdtest.Alone)
+	etcd.Restart(0)
 }
 
 func killAll(etcd *etcdtest.Processes) {
@@ -353,8 +354,8 @@ func (f *fleet) hasCheckpoints(flags ...string) bool {
 	return strings.Count(listed.stdout, `"sequence_number"`) == len(f.ids)
 }
 
-// awaitCheckpoints waits until each partition has a checkpoint. It returns [fleet.countStarts], which can no longer grow
-// unless those are lost.
+// awaitCheckpoints waits until each partition has a checkpoint. It returns [fleet.countStarts], which can no longer
+// grow unless those are lost.
 func (f *fleet) awaitCheckpoints(flags ...string) (starts int) {
 	f.t.Helper()
 

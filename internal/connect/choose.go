@@ -104,11 +104,13 @@ type candidate struct {
 func (c *Connection) largestCluster(ctx context.Context, responses map[uint64][]endpointStatus) candidate {
 	candidates := make([]candidate, 0, len(responses))
 	for _, statuses := range responses {
-		candidates = append(candidates, candidate{endpointStatus: statuses[0], nodes: c.countNodes(ctx, statuses[0].endpoint)})
+		first := statuses[0]
+		candidates = append(candidates, candidate{endpointStatus: first, nodes: c.countNodes(ctx, first.endpoint)})
 	}
 
 	return slices.MaxFunc(candidates, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(a.nodes, b.nodes), cmp.Compare(a.status.Header.GetRevision(), b.status.Header.GetRevision()))
+		byRevision := cmp.Compare(a.status.Header.GetRevision(), b.status.Header.GetRevision())
+		return cmp.Or(cmp.Compare(a.nodes, b.nodes), byRevision)
 	})
 }
 

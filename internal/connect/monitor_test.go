@@ -81,7 +81,8 @@ func TestFollowSuccessor_NeedsNoListingOfSingleNode(t *testing.T) {
 	t.Parallel()
 
 	endpoints := []string{"127.0.0.1:1"}
-	conn := &Connection{Client: etcdtest.NewClient(t, endpoints), settings: Settings{Endpoints: endpoints}, log: zap.NewNop()}
+	client := etcdtest.NewClient(t, endpoints)
+	conn := &Connection{Client: client, settings: Settings{Endpoints: endpoints}, log: zap.NewNop()}
 	conn.pin.set(nil, &pb.ResponseHeader{ClusterId: 1, MemberId: 10})
 	m := &monitor{conn: conn, nodeAt: map[string]uint64{endpoints[0]: 10}}
 	next := map[string]*pb.ResponseHeader{endpoints[0]: {ClusterId: 2, MemberId: 20}}

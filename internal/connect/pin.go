@@ -133,7 +133,8 @@ func (p *pin) interceptRequest(
 	options ...grpc.CallOption,
 ) error {
 	var server peer.Peer
-	if err := invoke(ctx, method, request, response, conn, append(slices.Clip(options), grpc.Peer(&server))...); err != nil {
+	options = append(slices.Clip(options), grpc.Peer(&server))
+	if err := invoke(ctx, method, request, response, conn, options...); err != nil {
 		return err
 	}
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
@@ -128,4 +129,4 @@ func (m *monitor) reportOthers(headers map[string]*pb.ResponseHeader, oursRespon
 	}
 }
 
-func clusterField(id uint64) zap.Field { return zap.String("etcd_cluster", fmt.Sprintf("%x", id)) }
+func clusterField(id uint64) zap.Field { return zap.String("etcd_cluster", strconv.FormatUint(id, 16)) }
