@@ -224,7 +224,8 @@ func TestManifests_AcceptedByClusters(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, values[1], 0o600))
 		edit := regexp.MustCompile(`(?m)^sed -i\.orig ('.*') deploy/kubernetes/\*\.yaml$`).FindSubmatch(readme)
 		require.NotNil(t, edit)
-		edited, err := testkit.Command("sh", "-c", "sed -s "+string(edit[1])+" ../../deploy/kubernetes/[!k]*.yaml").Output()
+		concatenate := "sed -s -e '1i ---' -e " + string(edit[1]) + " ../../deploy/kubernetes/[!k]*.yaml"
+		edited, err := testkit.Command("sh", "-c", concatenate).Output()
 		require.NoError(t, err)
 		c.namespace("openshift", restricted, "openshift=true")
 		c.accepts("openshift", append(chart(t, "--values="+file), documents(t, "edited", string(edited))...))
