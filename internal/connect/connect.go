@@ -192,6 +192,10 @@ func (c *Connection) dialOptions() []grpc.DialOption {
 		transport = reloadingCredentials{TransportCredentials: credentials.NewTLS(c.tls()), latest: c.tls}
 	}
 
+	if c.settings.exposesPassword() {
+		transport = remoteCredentials{TransportCredentials: transport, configured: c.settings.Endpoints}
+	}
+
 	return append(options, c.pin.dialOptions(transport)...)
 }
 

@@ -169,6 +169,10 @@ func (m *monitor) listNodes(ctx context.Context) bool {
 		}
 	}
 
+	if m.conn.settings.exposesPassword() {
+		advertised = slices.DeleteFunc(advertised, meansOwnMachine)
+	}
+
 	slices.Sort(advertised)
 	slices.Sort(voters)
 

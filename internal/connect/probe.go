@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/url"
 	"slices"
 	"strings"
 	"syscall"
@@ -46,11 +45,7 @@ func (c *Connection) probe(ctx context.Context, endpoint string) (reason, do str
 		return endpoint + " does not respond", ""
 	}
 
-	address := endpoint
-	if parsed, err := url.Parse(endpoint); err == nil && parsed.Host != "" {
-		address = parsed.Host
-	}
-
+	address := addressOf(endpoint)
 	config := c.tls()
 	err := handshake(ctx, address, config)
 	switch {
