@@ -14,7 +14,11 @@ import (
 // Part identifies an owned part of a job.
 type Part struct {
 	Group tenure.Group
-	ID    string
+
+	// ID comes from the job's list in etcd, to which every client with access to the prefix can add. This process's source
+	// need not have listed it. So treat it as input: open a file through [os.Root], and check or escape it in a URL, a
+	// query or a command.
+	ID string
 
 	// FencingToken increases with every new ownership of the part, for fencing other systems. A retry in the same process
 	// keeps it.

@@ -48,6 +48,9 @@ const (
 // thread "main" java.io.IOException: no such order". It skips stack frames, which are indented.
 var errorLine = regexp.MustCompile(`^(?:\S.*)?(?i:error|exception|panic|fatal)`)
 
+// base64Line matches a line within a key in PEM.
+var base64Line = regexp.MustCompile(`^\s*[A-Za-z0-9+/=]+$`)
+
 func (l *lastLines) add(line []byte) {
 	// Keep more than is shown, because explain has to recognize a secret that reaches beyond lastWidth.
 	line = line[:min(len(line), 10*lastWidth)]
@@ -61,9 +64,17 @@ func (l *lastLines) add(line []byte) {
 	defer l.mu.Unlock()
 
 	l.lines = append(l.lines, text)
-	if len(l.lines) > lastSearched {
-		l.lines = l.lines[1:]
+	if len(l.lines) <= lastSearched {
+		return
 	}
+
+	// A private key can have more lines than are kept. Without its header, explain would not recognize the rest.
+	oldest := 0
+	if strings.HasSuffix(l.lines[0], "PRIVATE KEY-----") && base64Line.MatchString(l.lines[1]) {
+		oldest = 1
+	}
+
+	l.lines = slices.Delete(l.lines, oldest, oldest+1)
 }
 
 // explain returns the worker's exit reason followed by its error message and, if it wrote more than one line, its last
@@ -255,7 +266,7 @@ func prefix(partition string, all []string, color bool) string {
 		width = max(width, utf8.RuneCountInString(other))
 	}
 
-	prefix := fmt.Sprintf("%-*s | ", width, partition)
+	prefix := fmt.Sprintf("%-*s | ", width, screen.Printable(partition))
 	if color {
 		prefix = fmt.Sprintf("\x1b[%dm%s\x1b[0m", firstColor+max(slices.Index(all, partition), 0)%colors, prefix)
 	}
@@ -308,9 +319,12 @@ func copyLines(from io.Reader, write func(line []byte)) {
 // jsonFor returns a function that formats a worker's line as a JSON object with a partition field.
 func jsonFor(partition string) func(line []byte) []byte {
 	name, _ := json.Marshal(partition) //nolint:errchkjson // Every string can be encoded.
-	opening := slices.Concat([]byte(`{"partition":`), name)
 
-	return func(line []byte) []byte { return jsonLine(opening, line) }
+	// JSON itself leaves C1 and bidirectional controls as they are. Writing to a buffer does not fail.
+	opening := bytes.NewBufferString(`{"partition":`)
+	_, _ = screen.Escaping(opening).Write(name)
+
+	return func(line []byte) []byte { return jsonLine(opening.Bytes(), line) }
 }
 
 // jsonLine formats a line as a JSON object. opening is the start of such an object, up to the partition's name.

@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/redact"
 )
 
 func TestOutput_Prefixed(t *testing.T) {
@@ -206,4 +208,38 @@ func TestOutput_RawLineAfterUnterminatedLine(t *testing.T) {
 		require.NoError(t, s.write(write.worker, []byte(write.text)))
 	}
 	require.Equal(t, "one line\nno end\nanother line\nthe last", printed.String())
+}
+
+// A part's ID can be the name of any file, or come from etcd.
+func TestOutput_EscapesPartitionID(t *testing.T) {
+	const id = "a\x1b\u009b\u202eb"
+
+	require.Equal(t, "a\ufffd\ufffd\ufffdb | ", prefix(id, nil, false))
+	require.JSONEq(t, `{"partition":"a\u001b\u009b\u202eb","msg":"text"}`, string(jsonFor(id)([]byte("text"))))
+	require.NotContains(t, string(jsonFor(id)([]byte("text"))), "\u009b")
+}
+
+// An RSA key of 4,096 bits has 50 lines, which is more than are kept.
+func TestLastLines_HideLongPrivateKey(t *testing.T) {
+	explain := func(after ...string) string {
+		tail := newLastLines()
+		tail.add([]byte("-----BEGIN RSA PRIVATE KEY-----"))
+		for _, line := range append(slices.Repeat([]string{strings.Repeat("canary00", 8)}, 50), after...) {
+			tail.add([]byte(line))
+		}
+
+		close(tail.read)
+		return tail.explain("exit status 1", redact.NewEnvironment(nil))
+	}
+
+	require.NotContains(t, explain("-----END RSA PRIVATE KEY-----"), "canary")
+	require.NotContains(t, explain(), "canary")
+
+	// Once the key has scrolled out, its header hides nothing else.
+	require.Contains(t, explain(slices.Repeat([]string{"error: no such order"}, lastSearched+1)...), "no such order")
+}
+
+func TestOutcomeOf_HasNoControlCharacters(t *testing.T) {
+	_, reason := outcomeOf(errors.New("owned by a\rb\nc"))
+	require.Equal(t, "owned by a\ufffdb; c", reason)
 }

@@ -46,9 +46,16 @@ func (s *Supervisor) Handler() balancer.Handler {
 	}
 }
 
-// JobHandler returns the handler for a job. Options.Finishes must be set.
-func (s *Supervisor) JobHandler() job.Handler {
+// JobHandler returns the handler for a job. Options.Finishes must be set. listed are the parts that the operator has
+// given to this process. The handler fails other parts if they could make a worker reach beyond those, see [ownParts].
+func (s *Supervisor) JobHandler(listed []string) job.Handler {
+	own := newOwnParts(listed)
+
 	return job.Interruptible(func(ctx context.Context, part job.Part, call *job.Call) (done bool, err error) {
+		if !own.allow(part.ID) {
+			return false, tenure.Permanent(errUnlisted)
+		}
+
 		err = s.Handle(ctx, jobPart{Call: call, part: part})
 		if errors.Is(err, ErrStopped) {
 			return false, nil

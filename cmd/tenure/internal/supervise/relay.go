@@ -17,6 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
@@ -68,7 +69,8 @@ func outcomeOf(err error) (outcome, string) {
 		result = rejected
 	}
 
-	return result, strings.ReplaceAll(err.Error(), "\n", "; ")
+	// The error can name another owner, and some languages also end a line at other characters than a newline.
+	return result, screen.Printable(strings.ReplaceAll(err.Error(), "\n", "; "))
 }
 
 // lineBatch is a number of consecutive lines with the same outcome.

@@ -409,7 +409,7 @@ func newRunMember(
 		return balancer.New(etcd, f.group, source, supervisor.Handler(), &options)
 	}
 
-	return job.New(etcd, f.group, source, supervisor.JobHandler(),
+	return job.New(etcd, f.group, source, supervisor.JobHandler(f.ids()),
 		&job.Options{Options: options, MaxAttempts: f.maxAttempts, RetryFailed: f.retryFailed})
 }
 

@@ -1,0 +1,70 @@
+package supervise
+
+import (
+	"errors"
+	"path"
+	"slices"
+	"strings"
+)
+
+var errUnlisted = errors.New("the part is not in this process's --partition-ids, and looks like an option, a hidden " +
+	"file, or a path or URL outside their folders: if it is yours, add it there and use --retry-failed")
+
+// ownParts are the parts that the operator has given to this process. They decide which other parts a worker may get.
+//
+// A job runs every part of its list in etcd (decision 81), because another host may have listed the same inbox a moment
+// later. But any client that can write the prefix can add to that list, and most workers open their part as a file.
+type ownParts struct {
+	ids     map[string]bool
+	folders map[string]bool // see split
+
+	// reachOutside is set if one of them is more than a plain relative path. The worker then uses its IDs as they are,
+	// instead of putting a folder before them, so even a relative path could lead anywhere.
+	reachOutside bool
+}
+
+func newOwnParts(ids []string) ownParts {
+	own := ownParts{ids: make(map[string]bool, len(ids)), folders: make(map[string]bool)}
+	for _, id := range ids {
+		folder, _ := split(id)
+		own.ids[id] = true
+		own.reachOutside = own.reachOutside || reachesOutside(id)
+
+		// In https://example.com, what follows the last slash is a host.
+		if !strings.HasSuffix(folder, "//") {
+			own.folders[folder] = true
+		}
+	}
+
+	return own
+}
+
+// allow reports whether a worker may get a part.
+func (own ownParts) allow(id string) bool {
+	if own.ids[id] {
+		return true
+	}
+
+	if folder, name := split(id); own.folders[folder] {
+		return isPlain(name)
+	}
+
+	return !own.reachOutside && isPlain(id)
+}
+
+// split returns the folder of a part, which may be a folder itself, and its name within that.
+func split(id string) (folder, name string) { return path.Split(strings.TrimRight(id, "/")) }
+
+// isPlain reports whether a name is below the worker's folder, and leads to no hidden file such as .ssh/key.
+func isPlain(name string) bool {
+	isHidden := func(segment string) bool { return strings.HasPrefix(segment, ".") && segment != "." }
+	isBelow := !reachesOutside(name) && path.Clean(name) != "."
+
+	return isBelow && !slices.ContainsFunc(strings.Split(name, "/"), isHidden)
+}
+
+// reachesOutside reports whether a name looks like an absolute path, a path through a parent, a URL or an option.
+func reachesOutside(name string) bool {
+	hasParent := slices.Contains(strings.Split(name, "/"), "..")
+	return hasParent || strings.HasPrefix(name, "/") || strings.HasPrefix(name, "-") || strings.Contains(name, "://")
+}

@@ -1,0 +1,48 @@
+package supervise
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestOwnParts_AllowOnlyTheirLike(t *testing.T) {
+	t.Parallel()
+
+	for name, test := range map[string]struct{ own, allowed, refused []string }{
+		"names": {
+			own:     []string{"a.csv", ".listed"},
+			allowed: []string{"b.csv", ".listed", "may/b.csv", "./b.csv", "report (1).csv", "a..b"},
+			refused: []string{"../b", "may/../../b", "..", ".", "/", "/b", "-b", ".hidden", "may/.hidden/b", "http://h/b"},
+		},
+		"relative paths in a hidden folder": {
+			own:     []string{".inbox/a.csv"},
+			allowed: []string{".inbox/b.csv", "may/b.csv"},
+			refused: []string{".inbox/.hidden", ".inbox/..", ".other/b.csv"},
+		},
+		"absolute paths": {
+			own:     []string{"/inbox/may/a.csv"},
+			allowed: []string{"/inbox/may/b.csv"},
+			refused: []string{"/inbox/june/b.csv", "/inbox/may/../b.csv", "/inbox/may/..", "/inbox/may/.hidden", "b.csv"},
+		},
+		"folders": {
+			own:     []string{"/inbox/may/"},
+			allowed: []string{"/inbox/june/"},
+			refused: []string{"/inbox/", "/inbox/./", "/other/"},
+		},
+		"URLs": {
+			own:     []string{"https://example.com/may/a", "https://example.org"},
+			allowed: []string{"https://example.com/may/b", "https://example.org"},
+			refused: []string{"https://example.com/june/b", "https://example.net/may/b", "https://example.net", "b"},
+		},
+	} {
+		own := newOwnParts(test.own)
+		for _, id := range test.allowed {
+			assert.True(t, own.allow(id), "%s: %s", name, id)
+		}
+
+		for _, id := range test.refused {
+			assert.False(t, own.allow(id), "%s: %s", name, id)
+		}
+	}
+}
