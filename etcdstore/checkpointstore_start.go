@@ -62,7 +62,8 @@ func (cs *CheckpointStore) logMissingOffset(start tenure.Checkpoint) {
 func missingOffsetFields(start tenure.Checkpoint) []zap.Field {
 	flags := []string{"--to", "earliest"}
 	if start.Position.SequenceNumber() >= 0 {
-		flags = []string{"--to", fmt.Sprint("sequence:", start.Position.SequenceNumber()), "--source", "eventhubs"}
+		to := fmt.Sprint("sequence:", start.Position.SequenceNumber())
+		flags = append([]string{"--to", to}, record.HubFlags(start.Group)...)
 	}
 
 	reset := shell.Command("tenure checkpoint reset", start.Group.String(), start.PartitionID).With(flags...)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/timelimit"
 	"github.com/tenure-go/tenure/internal/trim"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // Client wraps the SDK's consumer client with a connection that can read every event.
@@ -68,6 +70,10 @@ func NewClient(
 	eventHub = trim.Space(eventHub)
 	consumerGroup = trim.Space(consumerGroup)
 
+	if err := refuseSecrets(fullyQualifiedNamespace, eventHub, consumerGroup); err != nil {
+		return nil, err
+	}
+
 	if credential == nil {
 		return nil, &tenure.ArgumentError{Field: "credential", Want: "an Azure identity, such as one of package azidentity"}
 	}
@@ -94,6 +100,10 @@ func NewClientFromConnectionString(
 	connectionString = trim.Space(connectionString)
 	eventHub = trim.Space(eventHub)
 	consumerGroup = trim.Space(consumerGroup)
+
+	if err := refuseSecrets("", eventHub, consumerGroup); err != nil {
+		return nil, err
+	}
 
 	parsed, err := azeventhubs.ParseConnectionString(connectionString)
 	switch {
@@ -146,6 +156,21 @@ func NewClientFromFile(
 	c.file = name
 	c.credentials = "the connection string in " + name
 	return c, nil
+}
+
+// refuseSecrets returns an error if a name may be a connection string. The names are in the group's name, and so in
+// errors, logs and etcd. Event Hubs allows no "=" in any of them.
+func refuseSecrets(namespace, eventHub, consumerGroup string) error {
+	var problems validate.Problems
+	check := func(field, name, want string) {
+		problems.At(field).Check(!strings.Contains(name, "="), "", "(not shown, it may be a connection string)", want)
+	}
+
+	check("namespace", namespace, "a host name, such as NAME.servicebus.windows.net")
+	check("eventHub", eventHub, "the name of an event hub")
+	check("consumerGroup", consumerGroup, "the name of a consumer group")
+
+	return problems.Err()
 }
 
 func readSecret(name string) (string, error) {

@@ -30,6 +30,11 @@ type tokenCache struct {
 	calls singleflight.Group
 }
 
+// ShareTokens returns a credential whose tokens several clients reuse. A rejection of one client does not discard them.
+func ShareTokens(source azcore.TokenCredential) azcore.TokenCredential { //nolint:ireturn // Only the SDK uses it.
+	return &tokenCache{source: source}
+}
+
 type cachedToken struct {
 	token azcore.AccessToken
 	until time.Time

@@ -13,6 +13,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
 )
 
 // slowCredential takes a second for each token, like "az login".
@@ -71,4 +73,39 @@ func TestTokenCache_SharesFailure(t *testing.T) {
 		links.Wait()
 		require.Equal(t, time.Second, time.Since(began))
 	})
+}
+
+// The monitor opens a client for each hub that anyone asks about, and the namespace rejects most of them.
+func TestShareTokens_OutlastsRejections(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		source := &slowCredential{life: time.Hour}
+		shared := ShareTokens(source)
+
+		for range 10 {
+			own := &tokenCache{source: shared}
+			_, err := own.GetToken(t.Context(), policy.TokenRequestOptions{})
+			require.NoError(t, err)
+			own.forget()
+		}
+
+		require.EqualValues(t, 1, source.calls.Load())
+	})
+}
+
+// A program moves to an Azure identity, and its setting still holds the connection string.
+func TestNewClient_RefusesConnectionStringAsName(t *testing.T) {
+	t.Parallel()
+	const secret = "Endpoint=sb://shop.invalid/;SharedAccessKeyName=listen;SharedAccessKey=canary"
+
+	requireRefused := func(_ *Client, err error) {
+		t.Helper()
+		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+		require.NotContains(t, err.Error(), "canary")
+	}
+
+	requireRefused(NewClient(secret, "orders", "billing", &slowCredential{}, nil))
+	requireRefused(NewClient("shop.invalid", secret, "billing", &slowCredential{}, nil))
+	requireRefused(NewClientFromConnectionString(secret, "orders", secret, nil))
 }

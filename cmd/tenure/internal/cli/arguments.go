@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -139,6 +140,10 @@ func (s signature) check(command *cobra.Command, args []string) error {
 // completeLimit is how long completion waits for etcd.
 const completeLimit = 3 * time.Second
 
+// completable matches the names that completion offers. They come from etcd, and a shell may expand them, or insert them
+// without quotes. So they have no shell syntax except that of Event Hubs' "$Default", and cannot be taken for a flag.
+var completable = regexp.MustCompile(`^[\pL\pN_@%+,./][\pL\pM\pN_@%+=:,./-]*(?:/\$(?i:default))?$`)
+
 // complete returns the possible values of a command's next argument. There are none if etcd does not respond.
 func (a *App) complete(
 	command *cobra.Command, args []string, next Argument,
@@ -173,9 +178,8 @@ func (a *App) complete(
 		return err
 	})
 
-	// The shell prints the names as they are, and an escaped one would name something else.
 	isOmitted := func(name string) bool {
-		return slices.Contains(args[min(1, len(args)):], name) || screen.Printable(name) != name
+		return slices.Contains(args[min(1, len(args)):], name) || !completable.MatchString(name)
 	}
 
 	return slices.DeleteFunc(offered, isOmitted), directiveNone | cobra.ShellCompDirectiveKeepOrder

@@ -7,9 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
+	"sync"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/spf13/pflag"
@@ -43,16 +44,25 @@ type Credentials struct {
 	// TrustedNamespace is a namespace that the operator has named, or empty. It is the only host outside Azure's domains
 	// that receives a token of the Azure identity. Never set it from a record or a request.
 	TrustedNamespace string
+
+	// Identity returns the Azure identity, see [SharedIdentity]. Defaults to a new one for each client.
+	Identity func() (azcore.TokenCredential, error)
+}
+
+// SharedIdentity returns a [Credentials].Identity with which all clients share their tokens.
+func SharedIdentity() func() (azcore.TokenCredential, error) {
+	return sync.OnceValues(func() (azcore.TokenCredential, error) {
+		credential, err := newIdentity()
+		return hubclient.ShareTokens(credential), err
+	})
+}
+
+func newIdentity() (azcore.TokenCredential, error) { //nolint:ireturn // Only the SDK uses it.
+	return azidentity.NewDefaultAzureCredential(nil) //nolint:wrapcheck // The caller explains it.
 }
 
 // ErrUntrustedHost means that a namespace is outside Azure's domains, and that the operator has not named it.
 var ErrUntrustedHost = errors.New("it is not an Event Hubs namespace, and must not receive an Azure identity token")
-
-// azure matches the namespaces of Azure's clouds.
-var azure = regexp.MustCompile(`^[a-zA-Z0-9-]+\.servicebus\.(windows\.net|usgovcloudapi\.net|chinacloudapi\.cn)$`)
-
-// IsAzure reports whether a namespace is in Azure's domains, and so may get a token even if no operator has named it.
-func IsAzure(namespace string) bool { return azure.MatchString(namespace) }
 
 // FindCredentials reads the connection string from file or, if file is empty, from the environment. A missing
 // connection string is not an error.
@@ -124,7 +134,7 @@ func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.C
 		return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
 			"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
 			"name the group as NAMESPACE/HUB/GROUP. The command cannot read other brokers, such as Kafka.")
-	case namespace != c.TrustedNamespace && !IsAzure(namespace):
+	case namespace != c.TrustedNamespace && !record.IsAzure(namespace):
 		// Any pod of a fleet can create a group whose namespace is its own host. With the token, that host could read
 		// every event hub that the operator can.
 		return nil, &problem.Error{
@@ -137,7 +147,12 @@ func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.C
 			"Write it in full, such as NAME.servicebus.windows.net, or set EVENTHUB_CONNECTION_STRING.")
 	}
 
-	credential, err := azidentity.NewDefaultAzureCredential(nil)
+	identity := c.Identity
+	if identity == nil {
+		identity = newIdentity
+	}
+
+	credential, err := identity()
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
 	}

@@ -165,6 +165,10 @@ func (c *Container) ReadForExport(ctx context.Context, spelling tenure.Group) (*
 // Write writes checkpoints in the format of the Event Hubs clients, under exactly the given spelling of the group. If
 // it fails, some checkpoints may have been written.
 func (c *Container) Write(ctx context.Context, spelling tenure.Group, all []tenure.Checkpoint) error {
+	if err := checkBlobNames(spelling, all); err != nil {
+		return err
+	}
+
 	store, err := checkpoints.NewBlobStore(c.client, nil)
 	if err != nil {
 		return fmt.Errorf("create the blob store: %w", err)
@@ -192,6 +196,26 @@ func (c *Container) Write(ctx context.Context, spelling tenure.Group, all []tenu
 	}
 
 	return writing.Wait() //nolint:wrapcheck // The error names the partition.
+}
+
+// checkBlobNames returns an error unless each name is one segment of a blob's path. The names come from etcd, and could
+// otherwise make an export overwrite the blobs of another group.
+func checkBlobNames(group tenure.Group, all []tenure.Checkpoint) error {
+	names := []string{group.Namespace, group.Stream, group.Name}
+	for _, checkpoint := range all {
+		names = append(names, checkpoint.PartitionID)
+	}
+
+	for _, name := range names {
+		if strings.ContainsAny(name, `/\`) || strings.Trim(name, ".") == "" {
+			return &problem.Error{
+				What: fmt.Sprintf("%.100q cannot be part of a blob's name, and no Event Hubs client would read it", name),
+				Do:   advice.Text("Export to a file instead, or delete that checkpoint."),
+			}
+		}
+	}
+
+	return nil
 }
 
 // Contents are a group's records in a container.

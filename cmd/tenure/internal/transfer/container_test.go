@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
 )
 
 // The SAS token in a container's URL gives access to the container.
@@ -29,4 +31,20 @@ func TestContainer_SASTokenFromConnectionString(t *testing.T) {
 	_, err = OpenContainer("http://127.0.0.1:2/checkpoints", connection)
 	require.EqualError(t, err,
 		"AZURE_STORAGE_CONNECTION_STRING is for http://127.0.0.1:1/checkpoints, not for http://127.0.0.1:2/checkpoints")
+}
+
+// The names come from etcd. Nothing listens at the address, so only an error from before the first request names them.
+func TestContainer_WritesNoBlobOutsideItsGroup(t *testing.T) {
+	t.Parallel()
+	c, err := OpenContainer("http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0", "")
+	require.NoError(t, err)
+
+	group := tenure.Group{Namespace: "ns.servicebus.windows.net", Stream: "orders", Name: "billing"}
+	for _, id := range []string{"a/b", `a\b`, ".."} {
+		err := c.Write(t.Context(), group, []tenure.Checkpoint{{PartitionID: "0"}, {PartitionID: id}})
+		require.ErrorContains(t, err, "cannot be part of a blob's name")
+	}
+
+	group.Namespace = "a/b"
+	require.ErrorContains(t, c.Write(t.Context(), group, nil), `"a/b" cannot be part of a blob's name`)
 }

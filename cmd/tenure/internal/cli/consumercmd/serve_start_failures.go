@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/shell"
 )
 
@@ -67,12 +67,7 @@ func (g *failingGroup) remedy(group tenure.Group, isNew bool, ids []string) stri
 	}
 
 	// With "latest", an operator who runs the command an hour later would skip that hour.
-	reset = reset.With("--to", g.since.UTC().Format("2006-01-02T15:04:05.000Z"), "--source", "eventhubs")
-
-	// A request has named this host. Without a connection string, the command would send it the operator's own token.
-	if !hubconn.IsAzure(group.Namespace) {
-		reset = reset.With("--connection-string-file", "FILE")
-	}
+	reset = reset.With("--to", g.since.UTC().Format("2006-01-02T15:04:05.000Z")).With(record.HubFlags(group)...)
 
 	return "give the gateway access to the hub, or run this with a credential for it: " + reset.String()
 }
