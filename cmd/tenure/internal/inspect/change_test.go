@@ -80,3 +80,19 @@ func TestChanges_HandoverNamesFormerOwnerOnce(t *testing.T) {
 		require.Equal(t, "a -> b: member b has joined", PartitionChanges(before, after, Names{}, time.Now())[0].Text)
 	}
 }
+
+// The monitor keeps only the latest of a large job's done parts.
+func TestChanges_IgnorePartThatIsOmitted(t *testing.T) {
+	t.Parallel()
+
+	withDone := func(id string) *groups.Snapshot {
+		return &groups.Snapshot{
+			Controls: groups.Controls{Kind: groups.Job, Partitions: []string{id}, Finished: map[string]groups.Control{id: {}}},
+			Omitted:  groups.Omitted{Parts: 1},
+		}
+	}
+
+	changes := PartitionChanges(withDone("a"), withDone("b"), Names{}, time.Now())
+	require.Len(t, changes, 1)
+	require.Equal(t, "b is done", changes[0].Partition+" "+changes[0].Text)
+}
