@@ -19,7 +19,7 @@ type Secrets struct {
 	// connection. Folder may be empty.
 	Folder string
 
-	// Hub optionally provides one more connection string.
+	// Hub optionally provides one more connection string, and the Azure identity.
 	Hub hubconn.Credentials
 
 	// Identity enables this machine's Azure identity for hubs without a connection string.
@@ -55,7 +55,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	}
 
 	// All names come from records and requests, so none is trusted, and the advice to name the host does not apply.
-	client, err := hubconn.Credentials{}.Open(group, "", nil)
+	client, err := hubconn.Credentials{Identity: s.Hub.Identity}.Open(group, "", nil)
 	if errors.Is(err, hubconn.ErrUntrustedHost) {
 		return nil, fmt.Errorf("%s: %w", group.Namespace, hubconn.ErrUntrustedHost)
 	}

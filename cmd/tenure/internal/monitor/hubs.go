@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -50,6 +51,11 @@ const (
 	// closeTimeout bounds closing one client, and also closing all of them.
 	closeTimeout = time.Second
 )
+
+// hubNames matches the names that Azure allows for an event hub.
+var hubNames = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9._-]*[a-zA-Z0-9])?$`)
+
+var errNoHubName = errors.New("no event hub can have this name")
 
 // Hub is a client of an event hub.
 type Hub interface {
@@ -173,6 +179,12 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 func (h *Hubs) refresh(ctx context.Context, group tenure.Group) (*Ends, error) {
 	if len(group.String()) > maxNames {
 		return nil, fmt.Errorf("there is no event hub with such a long name: %.100s…", group.String())
+	}
+
+	// Clients trim and fold names. If " orders" counted as another hub than "orders", each spelling would get its own
+	// share of the hub's quota.
+	if !hubNames.MatchString(group.Stream) {
+		return nil, fmt.Errorf("%w: %.100q", errNoHubName, group.Stream)
 	}
 
 	// Only the hub's name matters. Otherwise a request that invents a consumer group for a real hub would decide how the

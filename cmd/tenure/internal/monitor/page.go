@@ -32,9 +32,11 @@ const (
 	refreshInterval = 5 * time.Second
 
 	// Computing the state of a large group takes several milliseconds, and anyone can request it. The result is
-	// therefore cached for cacheFactor times as long as it took, up to maxCacheTime.
-	cacheFactor  = 100
-	maxCacheTime = time.Second
+	// therefore cached for cacheFactor times as long as it took, up to maxCacheTime. Even beyond that, it is cached for
+	// minCacheFactor times as long, or requests that have waited for it would each compute it again.
+	cacheFactor    = 100
+	minCacheFactor = 3
+	maxCacheTime   = time.Second
 )
 
 // Page serves a read-only web page that shows groups live. The page loads nothing from other servers.
@@ -164,7 +166,9 @@ func (p *Page) latest(ctx context.Context, group tenure.Group) (state, bool) {
 	_ = errors.Join(screen.WriteJSON(compressed, shown, false), compressed.Close())
 	now.text = text.Bytes()
 	now.etag = fmt.Sprintf(`"%x"`, sha256.Sum256(now.text))
-	now.minTTL = min(cacheFactor*time.Since(now.at), maxCacheTime)
+
+	took := time.Since(now.at)
+	now.minTTL = max(min(cacheFactor*took, maxCacheTime), minCacheFactor*took)
 
 	maps.DeleteFunc(p.states, func(_ tenure.Group, old state) bool { return now.at.Sub(old.at) > refreshInterval })
 
@@ -193,7 +197,7 @@ type content struct {
 	Partitions []partitionRow    `json:"partitions,omitempty"`
 	Members    []memberRow       `json:"members,omitempty"`
 	Changes    []inspect.Change  `json:"changes,omitempty"`
-	Findings   []inspect.Finding `json:"findings,omitempty"` // without notes
+	Findings   []inspect.Finding `json:"findings,omitempty"` // without the group's notes
 	Names      map[string]string `json:"names,omitempty"`    // by owner ID, if they differ from it
 
 	// The group's own limit, if it has one.
@@ -270,8 +274,8 @@ func (p *Page) content(group tenure.Group, etcd inspect.Etcd, at time.Time) cont
 		found := lists.Filter(live.Found, inspect.Finding.NeedsAttention)
 		if group == of {
 			now.Group = &row
-			now.Findings = found
 			now.addDetails(live, at)
+			now.addFindings(found, live)
 
 			return now
 		}
@@ -286,6 +290,27 @@ func (p *Page) content(group tenure.Group, etcd inspect.Etcd, at time.Time) cont
 	}
 
 	return now
+}
+
+// addFindings adds the findings for the page of one group, after a note for anything that the page omits.
+func (c *content) addFindings(found []inspect.Finding, live inspect.Live) {
+	group := live.Summary.Group
+	note := func(what string, do advice.Advice) {
+		c.Findings = append(c.Findings,
+			inspect.Finding{Severity: inspect.Note, About: group, What: what, Do: []advice.Advice{do}})
+	}
+
+	if all := len(live.Partitions) + live.Snapshot.Omitted.Parts; len(c.Partitions) < all {
+		note(fmt.Sprintf("this page shows %s of %s partitions, failing ones first", screen.Number(len(c.Partitions)),
+			screen.Number(all)), inspect.ListPartitions(group))
+	}
+
+	if len(found) > maxFindings {
+		note(fmt.Sprintf("this page shows %d of %s findings", maxFindings, screen.Number(len(found))),
+			inspect.ListPartitions(group))
+	}
+
+	c.Findings = append(c.Findings, found[:min(len(found), maxFindings)]...)
 }
 
 // addDetails adds the partitions, members and changes for the page of one group.
@@ -304,7 +329,7 @@ func (c *content) addDetails(live inspect.Live, at time.Time) {
 		return memberRow{MemberView: m, State: m.StateWords()}
 	})
 
-	c.Partitions = lists.Map(live.Partitions, func(p inspect.Partition) partitionRow {
+	c.Partitions = lists.Map(rowsOf(live.Partitions), func(p inspect.Partition) partitionRow {
 		row := partitionRow{
 			Partition: p,
 			Rate:      p.Rate,

@@ -108,8 +108,9 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 
 	ends, err := p.Hubs.Ends(ctx, s.group)
 	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, hubconn.ErrUntrustedHost)
+	cannotQuery := lacksCredentials || errors.Is(err, errNoHubName)
 	switch {
-	case lacksCredentials && s.load == 0:
+	case cannotQuery && s.load == 0:
 		// The hub cannot be queried, or the namespace names something else, such as a Kafka cluster. Fall back to the lags
 		// that the owners publish.
 		needed, unknown := p.neededByOwners(s)

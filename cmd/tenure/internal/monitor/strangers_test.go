@@ -383,3 +383,21 @@ func TestHubs_AutoscalerWaitsForNoQuery(t *testing.T) {
 		}
 	})
 }
+
+// The client would trim these names, and query the hub that billing reads.
+func TestHubs_QueriesNoOtherSpellingOfHub(t *testing.T) {
+	t.Parallel()
+	hub := &silentHub{}
+	hubs := NewHubs(t.Context(), hub, withBilling(), zap.NewNop())
+	defer hubs.Close()
+
+	for _, name := range []string{" " + hubGroup.Stream, hubGroup.Stream + "\n", hubGroup.Stream + "/", "."} {
+		spelling := hubGroup
+		spelling.Stream = name
+
+		_, err := hubs.Ends(t.Context(), spelling)
+		require.ErrorIs(t, err, errNoHubName)
+	}
+
+	require.Empty(t, hubs.hubs)
+}

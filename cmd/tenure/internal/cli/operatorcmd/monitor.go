@@ -101,6 +101,9 @@ func runMonitor(ctx context.Context, a *cli.App, f monitorFlags, given func(flag
 		return err
 	}
 
+	// Each request for a hub without a group opens a client, and anyone can send those. They must not cost a token each.
+	f.secrets.Hub.Identity = hubconn.SharedIdentity()
+
 	// Most of the heap stays in use, and by default it would double between two collections.
 	if _, isSet := a.Lookup("GOGC"); !isSet {
 		debug.SetGCPercent(50)
