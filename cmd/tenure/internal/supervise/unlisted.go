@@ -2,13 +2,15 @@ package supervise
 
 import (
 	"errors"
+	"net/url"
 	"path"
 	"slices"
 	"strings"
 )
 
-var errUnlisted = errors.New("the part is not in this process's --partition-ids, and looks like an option, a hidden " +
-	"file, or a path or URL outside their folders: if it is yours, add it there and use --retry-failed")
+var errUnlisted = errors.New("the part is not in this process's --partition-ids, and does not resemble them: it is " +
+	"not a number as they are, or looks like an option, a hidden file, or a path or URL outside their folders; " +
+	"if it is yours, add it there and use --retry-failed")
 
 // ownParts are the parts that the operator has given to this process. They decide which other parts a worker may get.
 //
@@ -21,14 +23,18 @@ type ownParts struct {
 	// reachOutside is set if one of them is more than a plain relative path. The worker then uses its IDs as they are,
 	// instead of putting a folder before them, so even a relative path could lead anywhere.
 	reachOutside bool
+
+	// areNumbers is set if all of them are, as with --partitions. The worker may then compute with its ID.
+	areNumbers bool
 }
 
 func newOwnParts(ids []string) ownParts {
-	own := ownParts{ids: make(map[string]bool, len(ids)), folders: make(map[string]bool)}
+	own := ownParts{ids: make(map[string]bool, len(ids)), folders: make(map[string]bool), areNumbers: len(ids) > 0}
 	for _, id := range ids {
 		folder, _ := split(id)
 		own.ids[id] = true
 		own.reachOutside = own.reachOutside || reachesOutside(id)
+		own.areNumbers = own.areNumbers && isNumber(id)
 
 		// In https://example.com, what follows the last slash is a host.
 		if !strings.HasSuffix(folder, "//") {
@@ -45,11 +51,25 @@ func (own ownParts) allow(id string) bool {
 		return true
 	}
 
-	if folder, name := split(id); own.folders[folder] {
+	folder, name := split(id)
+	switch {
+	case own.areNumbers:
+		return isNumber(id)
+	case own.folders[folder] && strings.Contains(folder, "://"):
+		return isPlainInURL(name)
+	case own.folders[folder]:
 		return isPlain(name)
 	}
 
 	return !own.reachOutside && isPlain(id)
+}
+
+func isNumber(id string) bool { return id != "" && strings.Trim(id, "0123456789") == "" }
+
+// isPlainInURL is isPlain for the last segment of a URL, which a server decodes.
+func isPlainInURL(segment string) bool {
+	name, err := url.PathUnescape(segment)
+	return err == nil && isPlain(name) && !strings.ContainsAny(name, `/\`)
 }
 
 // split returns the folder of a part, which may be a folder itself, and its name within that.

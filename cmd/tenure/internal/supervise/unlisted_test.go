@@ -25,6 +25,16 @@ func TestOwnParts_AllowOnlyTheirLike(t *testing.T) {
 			allowed: []string{"/inbox/may/b.csv"},
 			refused: []string{"/inbox/june/b.csv", "/inbox/may/../b.csv", "/inbox/may/..", "/inbox/may/.hidden", "b.csv"},
 		},
+		"numbers": {
+			own:     []string{"0", "1"},
+			allowed: []string{"2", "007"},
+			refused: []string{"two", "2 2", "-2", "2/"},
+		},
+		"escapes in URLs": {
+			own:     []string{"https://example.com/may/a"},
+			allowed: []string{"https://example.com/may/a%20b"},
+			refused: []string{"https://example.com/may/%2ehidden", "https://example.com/may/a%2fb", "https://example.com/may/%"},
+		},
 		"folders": {
 			own:     []string{"/inbox/may/"},
 			allowed: []string{"/inbox/june/"},
