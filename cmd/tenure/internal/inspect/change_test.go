@@ -88,6 +88,7 @@ func TestChanges_IgnorePartThatIsOmitted(t *testing.T) {
 	withDone := func(id string) *groups.Snapshot {
 		return &groups.Snapshot{
 			Controls: groups.Controls{Kind: groups.Job, Partitions: []string{id}, Finished: map[string]groups.Control{id: {}}},
+			Written:  map[string]int64{id: 1},
 			Omitted:  groups.Omitted{Parts: 1},
 		}
 	}
@@ -95,4 +96,28 @@ func TestChanges_IgnorePartThatIsOmitted(t *testing.T) {
 	changes := PartitionChanges(withDone("a"), withDone("b"), Names{}, time.Now())
 	require.Len(t, changes, 1)
 	require.Equal(t, "b is done", changes[0].Partition+" "+changes[0].Text)
+}
+
+// A part that the previous snapshot omitted has changed only if it has run since.
+func TestChanges_IgnoreInactivePartThatIsNoLongerOmitted(t *testing.T) {
+	t.Parallel()
+
+	before := &groups.Snapshot{Revision: 10, Omitted: groups.Omitted{Parts: 4}}
+	after := &groups.Snapshot{
+		Revision: 20,
+		Written:  map[string]int64{"done before": 5, "done since": 15},
+		Controls: groups.Controls{
+			Kind:       groups.Job,
+			Partitions: []string{"done before", "done since", "failed", "paused"},
+			Finished:   map[string]groups.Control{"done before": {}, "done since": {}, "failed": {Failed: true}},
+			Paused:     map[string]groups.Control{"paused": {SetBy: "ann"}},
+		},
+	}
+
+	var changed []string
+	for _, change := range PartitionChanges(before, after, Names{}, time.Now()) {
+		changed = append(changed, change.Partition)
+	}
+
+	require.Equal(t, []string{"done since", "failed"}, changed)
 }
