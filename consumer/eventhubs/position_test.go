@@ -69,3 +69,9 @@ func TestStart_WithoutCheckpoint(t *testing.T) {
 	}
 	require.Equal(t, azeventhubs.StartPosition{Earliest: new(true)}, configuredStart(azeventhubs.StartPositions{}, "0"))
 }
+
+func TestStart_IgnoresOffsetWithApostrophe(t *testing.T) {
+	t.Parallel()
+	require.Equal(t, afterNumber(5), startAfter(tenure.At(5).WithOffset("o'clock")))
+	require.Equal(t, afterNumber(-1), startAfter(tenure.AtOffset("o'clock")))
+}
