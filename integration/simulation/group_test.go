@@ -415,6 +415,7 @@ func (g *group) assignmentChanged(name string, partitions []string) {
 
 		if !stays {
 			g.partition(id).movesHaveCause(name)
+			g.partition(id).unstartedPartitionsMoveFirst(name, before)
 		}
 	}
 }

@@ -59,9 +59,31 @@ type seats struct {
 	capacity int // 0 if the member must not own partitions
 	cordoned bool
 
-	bound int // partitions bound to the member
-	held  int // bound, plus open partitions that it holds: its maximum without a move
-	quota int // number of partitions that it should have
+	bound   int // partitions bound to the member
+	held    int // bound, plus open partitions that it holds: its maximum without a move
+	running int // held, without the unstarted open partitions: its maximum if those move
+	quota   int // number of partitions that it should have
+}
+
+// saving is what it saves to give a seat to a member, from least to most.
+type saving int
+
+const (
+	savesNothing saving = iota
+	savesMove           // an unstarted partition stays
+	savesStop           // a running partition stays
+)
+
+// saving returns what it saves to give the member another seat, if it has n.
+func (s *seats) saving(n int) saving {
+	switch {
+	case s.running > n:
+		return savesStop
+	case s.held > n:
+		return savesMove
+	}
+
+	return savesNothing
 }
 
 // limit returns the maximum number of partitions that the member may have.
@@ -128,6 +150,9 @@ func (a *assignment) count(p, times int) {
 	a.open += times
 	if owner := a.from[p]; owner != None {
 		a.seats[owner].held += times
+		if a.isRunning(p) {
+			a.seats[owner].running += times
+		}
 	}
 }
 
@@ -141,20 +166,23 @@ func (a *assignment) bind(p int, to int32) {
 	if to != None {
 		a.seats[to].bound++
 		a.seats[to].held++
+		a.seats[to].running++
 	}
 }
 
-// keep leaves open partitions on their current owners, within the quotas. A member above its quota keeps its
-// first partitions.
+// keep leaves open partitions on their current owners, within the quotas. A member above its quota keeps its running
+// partitions before the unstarted ones, and otherwise its first ones.
 func (a *assignment) keep() {
-	for p, owner := range a.from {
-		if a.to[p] != open || owner == None {
-			continue
-		}
+	for _, running := range []bool{true, false} {
+		for p, owner := range a.from {
+			if a.to[p] != open || owner == None || a.isRunning(p) != running {
+				continue
+			}
 
-		if s := &a.seats[owner]; s.bound < s.quota {
-			a.to[p] = owner
-			s.bound++
+			if s := &a.seats[owner]; s.bound < s.quota {
+				a.to[p] = owner
+				s.bound++
+			}
 		}
 	}
 }

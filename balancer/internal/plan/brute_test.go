@@ -32,6 +32,7 @@ func requireBest(t *testing.T, in Input) {
 	b := best(in)
 	if len(in.Excluded) > 0 { // The balance may be worse, and more partitions may move.
 		v.loads, b.loads, v.moved, b.moved = nil, nil, 0, 0
+		v.stopped, b.stopped = 0, 0
 		if slices.ContainsFunc(in.Members, func(m Candidate) bool { return m.Capacity > 0 }) {
 			v.excluded, b.excluded = 0, 0 // A member with capacity may have to own partitions that it is excluded from.
 		}
@@ -82,6 +83,16 @@ func TestAssign_RandomGroups(t *testing.T) {
 	d := random(t)
 	for range *instances {
 		requireBest(t, d.group(d(0, 5), d(0, 3)))
+	}
+}
+
+// TestAssign_StopsFewestPartitions does the same for groups in which some partitions are unstarted.
+func TestAssign_StopsFewestPartitions(t *testing.T) {
+	d := random(t)
+	for range *instances {
+		in := d.group(d(0, 5), d(0, 3))
+		in.Unstarted = d.unstarted(len(in.Partitions))
+		requireBest(t, in)
 	}
 }
 

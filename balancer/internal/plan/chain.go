@@ -89,10 +89,10 @@ func newChains(a *assignment, movable []bool) *chains {
 	c := &chains{assignment: a, own: make([][]int, len(a.seats)), class: make([]int, len(a.to))}
 	c.enough.weight = 1
 
-	// A partition that moves anyway can go elsewhere at no cost, so those come last.
-	for _, stays := range []bool{true, false} {
+	// A partition that is unstarted, or moves anyway, can go elsewhere at no cost, so those come last.
+	for _, keepsRunning := range []bool{true, false} {
 		for p, m := range a.to {
-			if movable[p] && m >= 0 && (m == a.from[p]) == stays {
+			if movable[p] && m >= 0 && (m == a.from[p] && a.isRunning(p)) == keepsRunning {
 				c.own[m] = append(c.own[m], p)
 			}
 		}

@@ -24,11 +24,12 @@
 //  5. The load is balanced: the highest number of partitions per weight is as low as possible, then the next highest,
 //     and so on. This is the D'Hondt method. Without weights and limits, the numbers differ by at most one.
 //  6. On a tie, the members with the fewest partitions in other groups get more, see [Input].AvoidsMoves.
-//  7. The fewest partitions move. A member with too many partitions keeps its first ones.
+//  7. The fewest running partitions move, and then the fewest unstarted ones. A member with too many partitions keeps
+//     its first ones.
 //
 // If the input has loads, these rules replace the last three:
 //
-//  5. Partitions stay on their members. Unowned partitions go to the members with the lowest load per weight, the
+//  5. Running partitions stay on their members. The others go to the members with the lowest load per weight, the
 //     busiest partition first.
 //  6. A member whose load is more than an eighth above its share loses partitions until it is at most a tenth above
 //     it. As few partitions as possible move. A partition whose load exceeds a share counts as its owner's share.

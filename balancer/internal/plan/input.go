@@ -42,6 +42,10 @@ type Input struct {
 	// Owner is the previous owner of each partition, as an index of Members. If it is nil, all partitions were unowned.
 	Owner []int32
 
+	// Unstarted reports for each partition whether its previous owner has yet to start it, for example because another
+	// member still drains it. Moving such a partition stops nothing. Nil means that all partitions are running.
+	Unstarted []bool
+
 	// Pin is the member that each partition is pinned to by an operator, as an index of Members. Nil means no pins.
 	Pin []int32
 
@@ -76,6 +80,9 @@ func (in *Input) indexOf(slice []int32, p int) int32 {
 
 	return None
 }
+
+// isRunning reports whether a move of partition p would stop it.
+func (in *Input) isRunning(p int) bool { return p >= len(in.Unstarted) || !in.Unstarted[p] }
 
 // initial returns the current owner of partition p, and its new owner if that is already decided, otherwise open.
 func (in *Input) initial(p int) (from, to int32) {

@@ -131,3 +131,12 @@ func (d draw) loads(partitions int) []int64 {
 	}
 	return loads
 }
+
+// unstarted marks about a third of the partitions.
+func (d draw) unstarted(partitions int) []bool {
+	unstarted := make([]bool, partitions)
+	for p := range unstarted {
+		unstarted[p] = d.chance(3)
+	}
+	return unstarted
+}

@@ -53,15 +53,17 @@ func (a *assignment) level(movable []bool) {
 
 	slices.SortFunc(byLoad, l.busier)
 
-	// Partitions stay on their owners, within their capacity.
+	// Partitions stay on their owners, within their capacity. An unstarted one is placed again, so that a new member
+	// fills up with those. But a cordoned owner could not get it back, even if no other member had room.
 	var unowned []int32
 	for _, p := range byLoad {
 		to := a.to[p]
 		owner := a.from[p]
 		ownerHasRoom := owner != None && a.seats[owner].bound < a.seats[owner].capacity
+		stays := ownerHasRoom && (a.isRunning(int(p)) || a.seats[owner].cordoned)
 
 		switch {
-		case to == open && ownerHasRoom:
+		case to == open && stays:
 			l.give(p, owner)
 		case to == open:
 			unowned = append(unowned, p)

@@ -94,9 +94,30 @@ func TestAssign_IsStable(t *testing.T) {
 		d := fromRapid(t)
 		in := d.group(d(0, somePartitions), d(0, someMembers))
 		in.Load = d.loads(len(in.Partitions))
+		in.Unstarted = d.unstarted(len(in.Partitions))
 		in.Owner = Assign(in)
+
+		in.Unstarted = nil
 		require.Equal(t, in.Owner, Assign(in), "%+v", in)
 	})
+}
+
+// A member leaves, and its replacement joins before the others have started its partitions.
+func TestAssign_ReplacementTakesUnstartedPartitions(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*Input){
+		"by count":  func(*Input) {},
+		"by load":   func(in *Input) { in.Load = []int64{90, 110, 100, 100, 105, 95, 100, 100} },
+		"by chains": func(in *Input) { in.Barred = [][2]int32{{7, 0}} },
+	} {
+		// Member 0 is the replacement, and 1 and 2 are waiting for partitions 0 and 1.
+		in := uniform(8, 4)
+		in.Owner = []int32{1, 2, 1, 1, 2, 2, 3, 3}
+		in.Unstarted = []bool{true, true}
+		change(&in)
+
+		require.Equal(t, []int32{0, 0, 1, 1, 2, 2, 3, 3}, Assign(in), name)
+	}
 }
 
 func TestAssign_MovesOnlyToNewMember(t *testing.T) {

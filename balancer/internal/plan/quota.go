@@ -46,11 +46,11 @@ func (a *assignment) share() {
 
 // lowest returns the member whose load would be the lowest with one more partition, or None. count returns how many
 // partitions a member has, and whether it can have more. Ties go to the member with the fewest partitions elsewhere,
-// then to one that needs no move, then to the first.
+// then to one that needs no stop, then to one that needs no move, then to the first.
 func (a *assignment) lowest(count func(*seats) (n int, hasRoom bool), excluded []int32) int32 {
 	best := None
 	var bestCount, bestElsewhere int
-	var bestStays bool
+	var bestSaving saving
 
 	for i := range a.seats {
 		m := int32(i)
@@ -71,18 +71,17 @@ func (a *assignment) lowest(count func(*seats) (n int, hasRoom bool), excluded [
 
 		// A member that already holds a partition for this seat needs no move.
 		elsewhere := a.Members[m].Elsewhere
-		stays := s.held > n
-		if stays && a.AvoidsMoves {
-			elsewhere -= math.MaxInt / 2
+		saving := s.saving(n)
+		if a.AvoidsMoves {
+			elsewhere -= int(saving) * (math.MaxInt / 4)
 		}
 
-		savesMove := stays && !bestStays
-		winsTie := elsewhere < bestElsewhere || (elsewhere == bestElsewhere && savesMove)
+		winsTie := elsewhere < bestElsewhere || (elsewhere == bestElsewhere && saving > bestSaving)
 		if order < 0 || winsTie {
 			best = m
 			bestCount = n
 			bestElsewhere = elsewhere
-			bestStays = stays
+			bestSaving = saving
 		}
 	}
 

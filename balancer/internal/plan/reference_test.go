@@ -13,6 +13,7 @@ type verdict struct {
 	unassigned int      // unowned partitions that could have an owner
 	excluded   int      // partitions on a member that is excluded from them
 	loads      [][2]int // count and weight of every seat, the highest load first
+	stopped    int      // running partitions that move
 	moved      int      // partitions that move
 }
 
@@ -22,6 +23,7 @@ func (v verdict) compare(w verdict) int {
 		cmp.Compare(v.unassigned, w.unassigned),
 		cmp.Compare(v.excluded, w.excluded),
 		slices.CompareFunc(v.loads, w.loads, byLoad),
+		cmp.Compare(v.stopped, w.stopped),
 		cmp.Compare(v.moved, w.moved),
 	)
 }
@@ -42,6 +44,9 @@ func judge(in Input, to []int32) (verdict, bool) {
 		}
 		if from != None && from != m {
 			v.moved++
+			if in.Unstarted == nil || !in.Unstarted[p] {
+				v.stopped++
+			}
 		}
 		if bound[p] != None && bound[p] != m {
 			v.unbound++

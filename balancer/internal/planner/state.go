@@ -29,6 +29,10 @@ type state struct {
 	assignments    map[string]groups.Assignment
 	previousOwners []string
 
+	// unstarted reports for each partition whether its owner in the previous plan has yet to claim it. It is nil unless
+	// the plan may stop partitions, see unstarted.go.
+	unstarted []bool
+
 	// loads has the relative load of each partition, or is nil to balance by count.
 	loads []int64
 

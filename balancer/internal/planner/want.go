@@ -45,6 +45,7 @@ func want(s *state) wanted {
 		Partitions:  s.partitions,
 		Members:     members,
 		Owner:       make([]int32, len(s.partitions)),
+		Unstarted:   s.unstarted,
 		Pin:         make([]int32, len(s.partitions)),
 		Paused:      make([]bool, len(s.partitions)),
 		Load:        s.loads,

@@ -1,0 +1,65 @@
+package planner
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/internal/plan"
+)
+
+// ownershipsTimeout is how long a plan waits to learn which partitions are running.
+const ownershipsTimeout = 2 * time.Second
+
+// spareRunning returns an assignment that is as balanced as w, and stops as few running partitions as possible.
+//
+// Suppose that a pod is evicted, and its partitions are assigned to the other members. If its replacement joins while
+// it still drains, those members have too many. They should give up the partitions that they are still waiting for, but
+// their assignments do not show which those are. So a plan that takes partitions from them reads the ownerships.
+func (p *planner) spareRunning(ctx context.Context, s *state, w wanted) wanted {
+	// The parts of a job never move for balance.
+	if s.isJob || !w.takesFromRemaining() {
+		return w
+	}
+
+	bounded, cancel := context.WithTimeout(ctx, ownershipsTimeout)
+	defer cancel()
+
+	ownerships, err := p.config.Store.ListOwnership(bounded, p.config.Group)
+	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) {
+		p.config.Log.Debug("listing ownerships failed, planning as if all partitions were running", zap.Error(err))
+		return w
+	}
+
+	s.unstarted = s.findUnstarted(ownerships)
+
+	return want(s)
+}
+
+// takesFromRemaining reports whether a partition moves from one member to another, although the first could keep some.
+func (w wanted) takesFromRemaining() bool {
+	for p, from := range w.input.Owner {
+		moves := from != plan.None && w.owners[p] != plan.None && w.owners[p] != from
+		if moves && !w.input.Members[from].Draining {
+			return true
+		}
+	}
+
+	return false
+}
+
+// findUnstarted reports for each partition whether its owner in the previous plan lacks its ownership.
+func (s *state) findUnstarted(ownerships []tenure.Ownership) []bool {
+	unstarted := slices.Repeat([]bool{true}, len(s.partitions))
+	for _, o := range ownerships {
+		if partition, isActive := slices.BinarySearch(s.partitions, o.PartitionID); isActive {
+			unstarted[partition] = o.OwnerID != s.previousOwners[partition]
+		}
+	}
+
+	return unstarted
+}
