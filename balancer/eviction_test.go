@@ -70,8 +70,8 @@ func TestRollout_WithSlowDrains(t *testing.T) {
 		replace  func(start, stop func())
 		maxMoves int
 	}{
-		"the new member starts first": {func(start, stop func()) { start(); <-time.After(step); stop() }, 1000},
-		"the old member stops first":  {func(start, stop func()) { stop(); <-time.After(step); start() }, 1000},
+		"the new member starts first": {func(start, stop func()) { start(); <-time.After(step); stop() }, 35},
+		"the old member stops first":  {func(start, stop func()) { stop(); <-time.After(step); start() }, 32},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, partitions, func(t *testing.T, f *fleet) {
