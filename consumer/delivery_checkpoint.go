@@ -38,7 +38,7 @@ type progressState struct {
 // uncovered returns the number of handled events that a crash might repeat.
 func (p *progressState) uncovered() int { return p.handled - p.covered }
 
-// taskState is whether the delivery's task is running. [delivery.startTask] has both transitions: from taskNone to one
+// taskState is whether the delivery's task is running. [delivery.beginTask] has both transitions: from taskNone to one
 // of the others, and back when the task returns.
 type taskState uint8
 
@@ -174,40 +174,47 @@ func (d *delivery[T]) isSaveDue() bool {
 
 // beginTask starts the task that is due, if any. The caller holds d.mu.
 func (d *delivery[T]) beginTask(now time.Time, isEnding bool) {
-	mayBegin := d.calls.task == taskNone && d.phase != phaseHalted
-	if !mayBegin || d.owned.Err() != nil {
+	if d.calls.task != taskNone || d.phase == phaseHalted {
 		return
 	}
 
+	// Err takes a system call, so it comes last: most steps of the loop have no task.
+	task, state := d.dueTask(now, isEnding)
+	if state == taskNone || d.owned.Err() != nil {
+		return
+	}
+
+	d.progress.mustSave = false
+	d.calls.task = state
+	d.spawn(task, func() { d.calls.task = taskNone })
+}
+
+// dueTask returns the most urgent task, and the state while it runs, or taskNone. The caller holds d.mu.
+func (d *delivery[T]) dueTask(now time.Time, isEnding bool) (func() error, taskState) {
 	switch {
 	case d.progress.mustSave:
-		d.progress.mustSave = false
-		d.startTask(d.save, taskExclusive)
+		return d.save, taskExclusive
 
 	case isEnding:
 		// No checkpoint is needed, because the member writes the last one together with the release.
 
 	case len(d.window.skipRecords) > 0:
-		d.startTask(d.forgetSkips, taskExclusive)
+		return d.forgetSkips, taskExclusive
 
 	case d.window.isSkipDue():
-		d.startTask(d.skipRejected, taskExclusive)
+		return d.skipRejected, taskExclusive
 
 	case d.isSaveDue():
-		d.startTask(d.saveIfDue, taskShared)
+		return d.saveIfDue, taskShared
 
 	case d.isUndecodableDue():
-		d.startTask(d.undecodableFailed, taskShared)
+		return d.undecodableFailed, taskShared
 
 	case d.isVerifyDue(now):
-		d.startTask(d.verify, taskExclusive)
+		return d.verify, taskExclusive
 	}
-}
 
-// startTask runs f as the delivery's task. The caller holds d.mu.
-func (d *delivery[T]) startTask(f func() error, state taskState) {
-	d.calls.task = state
-	d.spawn(f, func() { d.calls.task = taskNone })
+	return nil, taskNone
 }
 
 // saveIfDue is save, unless the member has stored a mark that covers enough events. Otherwise a partition with 1,000

@@ -37,7 +37,7 @@ func (d *delivery[T]) observe(now time.Time) observation {
 	seen := observation{failure: d.describeFailure()}
 
 	switch running := d.schedule.Running(); {
-	case d.owned.Err() != nil:
+	case driver.IsCanceled(d.owned):
 		// Interrupted calls return without telling the scheduler, so its oldest call may no longer be running. We keep
 		// reporting the call that was already slow, and start timing no other.
 		seen.slow = d.slow.call
