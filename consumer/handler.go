@@ -51,6 +51,9 @@ func Each[T any](handle func(ctx context.Context, event Event[T]) error) Handler
 // Choose a size that the destination accepts, and that takes less than half the drain timeout, because a move or a
 // shutdown waits for the call in progress. If a batch fails, the consumer splits it to find the bad event.
 //
+// With a wait of 0, a batch has the events that the stream has read together. Event Hubs collects those for up to 5 ms.
+// Any other wait replaces that delay, so the lowest latency needs a tiny wait, or [Each].
+//
 // # Failed batches
 //
 // A batch that fails is halved, until it is small enough to succeed or the bad event is alone. The halves are tried in

@@ -64,6 +64,7 @@ func own[T any](ctx context.Context, c *Consumer, stream Stream[T], handler Hand
 			consumer:     c,
 			run:          run,
 			log:          log,
+			wantsBatches: handler.loop != nil || (handler.size > 1 && handler.wait == 0),
 		},
 		run:      run,
 		log:      log,

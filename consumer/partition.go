@@ -26,6 +26,8 @@ type Partition struct {
 	consumer *Consumer
 	run      *driver.Run
 	log      *zap.Logger
+
+	wantsBatches bool
 }
 
 // Logger returns the consumer's logger with the fields "group", "owner" and "partition". It is never nil. Repeated
@@ -44,6 +46,11 @@ func (p *Partition) Logger() *zap.Logger {
 func (p *Partition) HasOutsideOwners() bool {
 	return p.run != nil && p.run.HasNonMembers()
 }
+
+// WantsBatches reports whether the handler's calls are as large as the reader's pages make them: it is a [Loop], or a
+// [Batch] without a wait. A reader should then wait a moment for the events that are in flight. For other handlers,
+// that would only delay the first event.
+func (p *Partition) WantsBatches() bool { return p.wantsBatches }
 
 // CountDuplicates adds to the metric tenure_events_duplicate_total. A ledger calls it with the number of events that
 // it has omitted because they are already applied. A number below 1 is ignored.

@@ -89,6 +89,45 @@ func TestPartition_WorksWithoutConsumer(t *testing.T) {
 	partition.CountDuplicates(1)
 	partition.FailConsumer(errBroken)
 	require.False(t, partition.HasOutsideOwners())
+	require.False(t, partition.WantsBatches())
+}
+
+func TestPartition_WantsBatches(t *testing.T) {
+	t.Parallel()
+
+	loop := func(w *world) handler {
+		return consumer.Loop(time.Minute, func(ctx context.Context, r *consumer.Receiver[int64]) error {
+			for {
+				events, err := r.Receive(ctx, 1)
+				if err != nil {
+					return err
+				}
+
+				_ = w.record(ctx, []consumer.Event[int64]{events[0].Event})
+				r.AckAll()
+			}
+		})
+	}
+
+	for name, test := range map[string]struct {
+		handler func(*world) handler
+		want    bool
+	}{
+		"single events":          {func(w *world) handler { return consumer.Batch(1, 0, w.record) }, false},
+		"a batch with a wait":    {func(w *world) handler { return consumer.Batch(10, time.Second, w.record) }, false},
+		"a batch without a wait": {func(w *world) handler { return consumer.Batch(10, 0, w.record) }, true},
+		"a loop":                 {loop, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, w *world) {
+				s := &recordingStream{stream: backlog(2)}
+				w.start(s, test.handler(w), options{})
+				w.awaitHandled(2)
+
+				require.Equal(t, test.want, s.opened.WantsBatches())
+			})
+		})
+	}
 }
 
 func TestAlive_AsksStream(t *testing.T) {

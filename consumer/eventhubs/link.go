@@ -23,6 +23,14 @@ const (
 	// service keeps sending while it is processed.
 	minPage = 300
 
+	// minPause is the wait for an event beyond which no other is likely to have arrived with it.
+	minPause = time.Millisecond
+
+	// creditEvery is how long a link with single events goes without telling the SDK its whole credit. The SDK reattaches
+	// a link silently, and then has credit only for the event that we are waiting for. Until we notice, each event takes
+	// a round trip.
+	creditEvery = 250 * time.Millisecond
+
 	// maxSilenceChecks is the number of a stream's silent links that may query the hub concurrently.
 	maxSilenceChecks = 4
 
@@ -43,6 +51,11 @@ type link struct {
 
 	// requested is the number of events that the service has credit for, and that receive has not yet returned.
 	requested int
+
+	// creditedAt is when the SDK was last told the whole credit, see creditEvery.
+	creditedAt time.Time
+
+	traffic traffic
 
 	// operation names the link in the stream's log of auth failures. acceptTimer clears those failures once the link
 	// has stayed open for a while: otherwise, after a key was fixed, a hub without new events would keep the process
@@ -99,8 +112,11 @@ func (r *reader) ownerLevel() *int64 {
 // receive waits for an event, requests up to limit, and returns those that arrive at the same time.
 //
 // The SDK's ReceiveEvents returns only when it has the whole count or its context is canceled. One call for limit
-// events would hold back those of a quiet partition, so receive makes up to three.
+// events would hold back those of a quiet partition, so receive makes up to three: it waits for one event, collects
+// those that have arrived with it, and waits a moment for more if the link is busy or the handler wants batches.
 func (l *link) receive(ctx context.Context, limit int) ([]*azeventhubs.ReceivedEventData, error) {
+	began := time.Now()
+
 	// Wait for one event. The SDK attaches the link during this call. It must not be interrupted while it does, so the
 	// calls with a canceled or short context come only after an event has shown that the link is attached.
 	//
@@ -117,21 +133,38 @@ func (l *link) receive(ctx context.Context, limit int) ([]*azeventhubs.ReceivedE
 	}
 
 	limit = min(limit, creditLimit)
-	if limit <= len(events) {
+	room := limit - len(events)
+	if room <= 0 {
 		return events, nil
+	}
+
+	now := time.Now()
+	isBusy := l.traffic.isHeavy(now)
+	gathers := isBusy || l.reader.partition.WantsBatches()
+
+	// Each renewal of the credit costs a frame, so a reader that has caught up waits until an eighth of it is used.
+	if !isBusy && l.requested >= room-room/8 {
+		room = min(room, l.requested)
+
+		// After a pause, the event is probably alone, and a second call of the SDK would find nothing.
+		isAlone := now.Sub(began) >= minPause
+		if isAlone && !gathers && now.Sub(l.creditedAt) < creditEvery {
+			return events, nil
+		}
 	}
 
 	// Give the service credit for the rest, and collect the events that have already arrived.
 	immediately, cancel := context.WithCancel(ctx)
 	cancel()
 
-	more, err := l.request(immediately, limit-len(events))
+	more, err := l.request(immediately, room)
 	events = append(events, more...)
+	l.creditedAt = now
 
 	// If the link has failed, its error is dropped so that the events are not. The next receive returns it.
 	hasFailed := err != nil && !errors.Is(err, context.Canceled)
 	wanted := max(min(limit, minPage), limit/2)
-	if hasFailed || len(events) >= wanted {
+	if hasFailed || !gathers || len(events) >= wanted {
 		return events, nil
 	}
 
@@ -152,11 +185,21 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 	defer watching.Wait()
 	defer cancel(nil)
 
-	watching.Go(func() {
+	// Most waits end long before the first check, and need no goroutine.
+	watching.Add(1)
+	firstCheck := time.AfterFunc(l.reader.stream.options.SilenceLimit, func() {
+		defer watching.Done()
+
 		if l.reader.awaitSilence(waiting) {
 			cancel(errSilent)
 		}
 	})
+
+	defer func() {
+		if firstCheck.Stop() {
+			watching.Done()
+		}
+	}()
 
 	events, err := l.request(waiting, 1)
 	switch {
@@ -170,7 +213,7 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 }
 
 // awaitSilence reports whether the link stayed silent for a whole SilenceLimit while the hub had more events. It
-// returns false if ctx is canceled first.
+// returns false if ctx is canceled first. It is called once the link has been silent for that long.
 //
 // A link can stay open and yet deliver nothing. The SDK reports no error then, so we would wait forever.
 func (r *reader) awaitSilence(ctx context.Context) bool {
@@ -182,17 +225,16 @@ func (r *reader) awaitSilence(ctx context.Context) bool {
 
 	// An event may be enqueued just before we ask, and still be in flight. So the link fails only if it stays silent for
 	// another interval after the hub has reported a lag.
-	interval := r.stream.options.SilenceLimit
-	hasLag := false
-	for retry.Sleep(ctx, interval) == nil {
+	for {
+		hasLag := r.hasLag(ctx)
+		if retry.Sleep(ctx, r.stream.options.SilenceLimit) != nil {
+			return false
+		}
+
 		if hasLag {
 			return true
 		}
-
-		hasLag = r.hasLag(ctx)
 	}
-
-	return false
 }
 
 // hasLag reports whether the hub is known to have events for a silent link.
@@ -221,6 +263,7 @@ func (l *link) request(ctx context.Context, count int) ([]*azeventhubs.ReceivedE
 	l.requested = max(l.requested, count)
 	events, err := l.receiver.ReceiveEvents(ctx, count, nil)
 	l.requested -= len(events)
+	l.traffic.add(len(events))
 
 	return events, err //nolint:wrapcheck // awaitEvent adds the context.
 }

@@ -206,6 +206,22 @@ func (s *Server) Receivers() []Receiver {
 	return attached.Receivers
 }
 
+// Credit describes the flow control of a partition's receivers.
+type Credit struct {
+	// Left is the number of events that the server may still send to the attached receivers.
+	Left int `json:"left"`
+	// Grants counts how often a receiver has given credit.
+	Grants int `json:"grants"`
+}
+
+// Credit returns the credit of a partition's receivers.
+func (s *Server) Credit(partition string) Credit {
+	s.tb.Helper()
+	var credit Credit
+	s.call(map[string]any{"command": "credit", "partition": partition}, &credit)
+	return credit
+}
+
 // DetachLinks detaches every receiver with amqp:link:detach-forced, as Event Hubs does when it moves a partition, and
 // returns their number. The SDK reattaches.
 func (s *Server) DetachLinks() int {
