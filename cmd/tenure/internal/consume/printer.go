@@ -32,7 +32,9 @@ func newPrinter[T any](
 	options.ReadAhead = 2 * maxBatch
 	options.Store = config.Store
 	options.Driver = &driver.Config{Command: commandName, BatchLimit: sizes.of, OnRemaining: config.OnRemaining}
-	handler := consumer.Batch(min(maxBatch, options.CheckpointCount), 0, handle)
+
+	// Without any wait, a stream would hold an event back in the hope of a larger batch.
+	handler := consumer.Batch(min(maxBatch, options.CheckpointCount), time.Nanosecond, handle)
 
 	return consumer.New(config.Store.Session().Client, stream, handler, &options)
 }
