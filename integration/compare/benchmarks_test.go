@@ -64,6 +64,7 @@ var cases = []benchmarkCase{
 	{"kafka", benchKafka},
 	{"kafka-static", benchKafkaStatic},
 	{"reading", benchReading},
+	{"caught-up", benchCaughtUp},
 	{"distance", benchDistance},
 	{"concurrency", benchConcurrency},
 	{"pipeline", benchPipeline},

@@ -154,30 +154,39 @@ func (h *distantHub) join() (stop func()) {
 	return inBackground(h.t, func(ctx context.Context) error { return errors.Join(c.Run(ctx), stream.Close()) })
 }
 
-// process starts the SDK's Processor with its greedy strategy. It writes no checkpoints.
+// process starts a Processor that writes no checkpoints.
 func (h *distantHub) process() (stop func()) {
-	store, err := etcdstore.NewCheckpointStore(h.t.Context(), h.world.client, nil)
-	require.NoError(h.t, err)
+	return h.world.runProcessor(h.t, h.connectionString, h.group, h.count)
+}
 
-	client, err := azeventhubs.NewConsumerClientFromConnectionString(h.connectionString, "", h.group, nil)
-	require.NoError(h.t, err)
+// runProcessor starts the SDK's Processor with its greedy strategy, and calls read for each partition.
+func (w *environment) runProcessor(
+	t *testing.T, connectionString, group string, read func(context.Context, *azeventhubs.ProcessorPartitionClient),
+) (stop func()) {
+	t.Helper()
+
+	store, err := etcdstore.NewCheckpointStore(t.Context(), w.client, nil)
+	require.NoError(t, err)
+
+	client, err := azeventhubs.NewConsumerClientFromConnectionString(connectionString, "", group, nil)
+	require.NoError(t, err)
 
 	processor, err := azeventhubs.NewProcessor(client, sdkadapter.New(store), &azeventhubs.ProcessorOptions{
 		LoadBalancingStrategy: azeventhubs.ProcessorStrategyGreedy,
 		StartPositions:        azeventhubs.StartPositions{Default: atFirst},
 	})
-	require.NoError(h.t, err)
+	require.NoError(t, err)
 
-	return inBackground(h.t, func(ctx context.Context) error {
+	return inBackground(t, func(ctx context.Context) error {
 		var running sync.WaitGroup
 		running.Go(func() { _ = processor.Run(ctx) }) // If it fails, no events arrive.
 
 		for partition := range nextPartitions(ctx, processor) {
-			running.Go(func() { h.count(ctx, partition) })
+			running.Go(func() { read(ctx, partition) })
 		}
 
 		running.Wait()
-		return errors.Join(client.Close(h.t.Context()), store.Close(h.t.Context()))
+		return errors.Join(client.Close(t.Context()), store.Close(t.Context()))
 	})
 }
 
