@@ -193,7 +193,7 @@ func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err err
 			return isRead, err
 		}
 
-		if !pause(ctx, poll) {
+		if !o.pause(ctx, poll) {
 			return false, nil
 		}
 	}
@@ -202,9 +202,11 @@ func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err err
 // pause waits for a duration, and reports whether ctx is still not canceled.
 //
 // In an idle process, Go's timers take at least a millisecond. Partitions write in turn, so if events arrived for ten of
-// them together, the last could wait for 10 ms. The shortest pauses therefore block the thread.
-func pause(ctx context.Context, d time.Duration) bool {
-	if d > readInterval/8 {
+// them together, the last could wait for 10 ms. The shortest pauses therefore block the thread, unless the write was
+// large: with a backlog, other partitions need the thread to encode their events.
+func (o *output) pause(ctx context.Context, d time.Duration) bool {
+	const smallWrite = 4 << 10
+	if d > readInterval/8 || o.unread() > smallWrite {
 		return background.Pause(ctx, d)
 	}
 
