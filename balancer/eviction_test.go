@@ -23,13 +23,15 @@ func slowlyDrainingHandler(ctx context.Context, _ *Partition) error {
 }
 
 // startSlowlyDraining starts members, and waits until they are balanced and their handlers run.
-func (f *fleet) startSlowlyDraining(count int) (members []*testMember, balanced *groups.Snapshot) {
+func (f *fleet) startSlowlyDraining(count int, change ...func(*Options)) ([]*testMember, *groups.Snapshot) {
 	f.t.Helper()
+
+	var members []*testMember
 	for i := range count {
-		members = append(members, f.start(memberName(i), slowlyDrainingHandler))
+		members = append(members, f.start(memberName(i), slowlyDrainingHandler, change...))
 	}
 
-	balanced = f.awaitBalanced(count)
+	balanced := f.awaitBalanced(count)
 	for id, ownership := range balanced.Ownerships {
 		isOwner := func(m *testMember) bool { return m.OwnerID() == ownership.OwnerID }
 		members[slices.IndexFunc(members, isOwner)].awaitPhase(handling, id)
@@ -58,6 +60,32 @@ func TestEviction_StopsNoOtherPartition(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// Without a replacement, the two remaining members would be best off if one of their own partitions moved too.
+func TestEviction_StopsNoOtherPartitionByLoad(t *testing.T) {
+	byLoad := []func(*Options){withConstantLag(1), func(o *Options) { o.BalanceBy = ByLoad }}
+
+	for evicted := range 3 {
+		t.Run(memberName(evicted), func(t *testing.T) {
+			simulate(t, 4, func(t *testing.T, f *fleet) {
+				for i, perMinute := range []int{1400, 1300, 700, 600} {
+					f.put("checkpoint", f.ids[i], fmt.Sprintf(`{"sequence_number":6,"arrivals":%d}`, perMinute))
+				}
+
+				members, before := f.startSlowlyDraining(3, byLoad...)
+				members[evicted].end()
+				<-time.After(time.Second)
+
+				f.start("replacement", slowlyDrainingHandler, byLoad...)
+				require.NoError(t, members[evicted].awaitRunResult())
+				f.awaitBalanced(3)
+
+				<-time.After(2 * slowDrain)
+				require.Equal(t, owners(before)[members[evicted].OwnerID()], f.claims(before.Revision))
+			})
+		})
 	}
 }
 

@@ -23,7 +23,7 @@ type state struct {
 
 	partitions []string // those to plan for, in byte order
 	digest     string   // of the group's whole list
-	staying    []string // those that do not move for balance, see transition
+	staying    []string // those that do not move for balance, see transition and spareRunning
 
 	// The previous plan. previousOwners has the owner id for each partition, or "". It includes members that have left.
 	assignments    map[string]groups.Assignment

@@ -15,7 +15,7 @@ import (
 // ownershipsTimeout is how long a plan waits to learn which partitions are running.
 const ownershipsTimeout = 2 * time.Second
 
-// spareRunning returns an assignment that is as balanced as w, and stops as few running partitions as possible.
+// spareRunning returns an assignment that is as balanced as w by count, and stops as few running partitions as possible.
 //
 // Suppose that a pod is evicted, and its partitions are assigned to the other members. If its replacement joins while
 // it still drains, those members have too many. They should give up the partitions that they are still waiting for, but
@@ -37,7 +37,34 @@ func (p *planner) spareRunning(ctx context.Context, s *state, w wanted) wanted {
 
 	s.unstarted = s.findUnstarted(ownerships)
 
+	// With unequal loads, the remaining members may be best off if they exchange partitions, and exchange them again once
+	// the replacement has joined. So those moves wait for the end of the drain.
+	if s.loads != nil && s.members.hasLeaving() {
+		s.staying = s.running()
+	}
+
 	return want(s)
+}
+
+func (r roster) hasLeaving() bool {
+	for _, m := range r.present {
+		if m.Leaving {
+			return true
+		}
+	}
+
+	return false
+}
+
+// running returns the partitions that are not unstarted, in byte order.
+func (s *state) running() (ids []string) {
+	for partition, id := range s.partitions {
+		if !s.unstarted[partition] {
+			ids = append(ids, id)
+		}
+	}
+
+	return ids
 }
 
 // takesFromRemaining reports whether a partition moves from one member to another, although the first could keep some.
