@@ -52,7 +52,8 @@ func Each[T any](handle func(ctx context.Context, event Event[T]) error) Handler
 // shutdown waits for the call in progress. If a batch fails, the consumer splits it to find the bad event.
 //
 // With a wait of 0, a batch has the events that the stream has read together. Event Hubs collects those for up to 5 ms.
-// Any other wait replaces that delay, so the lowest latency needs a tiny wait, or [Each].
+// In a partition that has caught up, any other wait replaces that delay, so the lowest latency needs a tiny wait, or
+// [Each].
 //
 // # Failed batches
 //

@@ -48,8 +48,8 @@ func (p *Partition) HasOutsideOwners() bool {
 }
 
 // WantsBatches reports whether the handler's calls are as large as the reader's pages make them: it is a [Loop], or a
-// [Batch] without a wait. A reader should then wait a moment for the events that are in flight. For other handlers,
-// that would only delay the first event.
+// [Batch] of several events without a wait. A reader should then wait a moment for the events that are in flight. For
+// other handlers, that would only delay the first event.
 func (p *Partition) WantsBatches() bool { return p.wantsBatches }
 
 // CountDuplicates adds to the metric tenure_events_duplicate_total. A ledger calls it with the number of events that
