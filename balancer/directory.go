@@ -26,9 +26,8 @@ import (
 // reject them. The functions of a consumer or a job are not told when their partition is acquired or released.
 //
 // A directory does not call the [Source]. It learns of a new partition only after a member has refreshed its source,
-// which takes up to [Options].SourceInterval. Until then, Do fails with [ErrUnknownPartition]. A partition that the
-// source no longer lists stays known, without an owner, until an operator runs "tenure partition remove". Until then,
-// Do waits for an owner.
+// which takes up to [Options].SourceInterval. Until then, Do fails with [ErrUnknownPartition]. It does so again
+// shortly after a partition that no source lists anymore has been drained.
 //
 // A directory usually sees a claim within milliseconds. While etcd is unreachable, it serves its last known state. If
 // its watch stalls without an error, or etcd is restored from a snapshot, it catches up about 3 s after Do starts
@@ -118,8 +117,8 @@ const (
 
 // Do calls send with ctx and the partition's owner, and returns send's error. If that error matches [ErrNotOwner], Do
 // retries: as soon as the owner changes, or after at most 250 ms if it does not. While the partition is unowned, Do
-// waits. That takes up to a lease TTL after a crash, and forever for a partition that is paused, finished or no
-// longer in the source, so give ctx a deadline.
+// waits. That takes up to a lease TTL after a crash, and forever for a partition that is paused or finished, so
+// give ctx a deadline.
 //
 // The receiver must execute the request only while it is running the partition's handler. Otherwise it must reject the
 // request, and never forward it: two processes whose directories disagree would send it back and forth. The owner can

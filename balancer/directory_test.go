@@ -16,7 +16,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -86,7 +85,7 @@ func TestDirectory_IgnoresInvalidOwnerships(t *testing.T) {
 	})
 }
 
-// The directory follows the group's list, which members extend when they refresh their source, and never shorten.
+// The directory follows the group's list, which changes when the members refresh their source.
 func TestDirectory_KnowsPartitionsUntilRemoval(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		const patience = 5 * time.Minute
@@ -103,13 +102,9 @@ func TestDirectory_KnowsPartitionsUntilRemoval(t *testing.T) {
 		d.awaitOwner("1", "a")
 		require.NoError(t, d.doWithin(patience, "1", acceptedBy("a")))
 
-		// The stream loses it again. It stays in the group's list, so a request waits for an owner.
+		// The stream loses it again. A request waits for an owner, until the partition has left the group's list.
 		listed.Store(&[]string{"0"})
 		d.awaitUnowned("1")
-		require.ErrorIs(t, d.doWithin(patience, "1", acceptedBy("a")), context.DeadlineExceeded)
-
-		// An operator removes it from the list.
-		require.NoError(t, admin.RemovePartitions(soon(t), f.observer.Store, f.group, []string{"1"}))
 		require.ErrorIs(t, d.doWithin(patience, "1", acceptedBy("a")), ErrUnknownPartition)
 	})
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // A member whose source is not available yet waits for it, and respects the delay that it requests.
@@ -200,12 +199,6 @@ func TestSource_DropsPartitions(t *testing.T) {
 		f.ids = remaining
 		stream.set(remaining)
 		close(shrunk)
-		f.await("no member lists the dropped partitions, and the others are shared", func(s *groups.Snapshot) bool {
-			return len(groups.LackedByAll(s.Members)) == len(dropped) && f.balanced(2)(s)
-		})
-
-		// An operator can now remove them from the group's list.
-		require.NoError(t, admin.RemovePartitions(soon(t), f.observer.Store, f.group, dropped))
 		f.await("the list has only the remaining partitions", func(s *groups.Snapshot) bool {
 			return slices.Equal(s.Controls.Partitions, remaining) && f.balanced(2)(s)
 		})
@@ -307,16 +300,18 @@ func TestSource_LastPartitionStaysRemoved(t *testing.T) {
 		f.make("a", stream.list, idleHandler, listEvery(10*time.Millisecond)).run()
 		f.awaitBalanced(1)
 
-		// The only partition ends, and an operator removes it from the group's list.
+		// The only partition ends, and leaves the group's list.
 		stream.set([]string{})
 		f.awaitUnowned()
-		require.NoError(t, admin.RemovePartitions(soon(t), f.observer.Store, f.group, f.ids))
 
 		// The planner has seen that, and the list is still empty.
 		f.await("the planner knows that there are no partitions", func(s *groups.Snapshot) bool {
 			return s.Assignments["a"].Digest == groups.DigestPartitions(nil)
 		})
 		require.Empty(t, f.mirror.Snapshot().Controls.Partitions)
+
+		// If the group looked new, its next partitions could start at their latest events.
+		require.False(t, f.mirror.Snapshot().IsNew())
 	})
 }
 

@@ -22,9 +22,10 @@ func startAdded(ctx context.Context, records *groups.Store, source *Source, ids 
 		return ids, nil
 	}
 
-	// A group that lists no partitions yet is new, and does start at the latest events.
+	// A group without a list is new, and does start at the latest events. One whose partitions have all left has an empty
+	// list.
 	known, err := records.ListPartitions(ctx, group)
-	if err != nil || len(known) == 0 {
+	if err != nil || known == nil {
 		return ids, err
 	}
 

@@ -398,3 +398,24 @@ func TestStart_AddedPartitionsBeginAtFirstEvent(t *testing.T) {
 		require.Positive(t, s.lags.Load(), "the stream's Lag is used")
 	})
 }
+
+// A group whose partitions have all left has an empty list, but is not new.
+func TestStart_PartitionsAfterEmptyListBeginAtFirstEvent(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		opened := make(chan string, 10)
+		s := &growing{stream: stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
+			opened <- id + ": " + after.String()
+			return backlog(0).open(ctx, id, after)
+		}}}
+		s.current.Store(&[]string{"0"})
+		w.start(s, w.each(nil), options{})
+		require.Equal(t, "0: no position", <-opened)
+
+		s.current.Store(&[]string{})
+		pass(3 * time.Minute)
+		require.Empty(t, w.snapshot(w.operator()).Controls.Partitions)
+
+		s.current.Store(&[]string{"1"})
+		require.Equal(t, "1: sequence number -1", <-opened)
+	})
+}

@@ -29,7 +29,7 @@ type Owners struct {
 
 	mu        sync.RWMutex
 	owners    map[string]Owner // by partition
-	listed    []string         // in byte order; empty if the list is missing or corrupt
+	listed    []string         // in byte order; nil if the list is missing or corrupt
 	revisions map[string]int64 // the ModRevision of each key in the watched range
 	changed   chan struct{}    // closed and replaced with each change
 	err       error
@@ -179,7 +179,7 @@ func (o *Owners) Lookup(partition string) Lookup {
 
 	l := Lookup{Owner: o.owners[partition], Changed: o.changed, Err: o.err}
 	if l.Owner.ID == "" {
-		l.HasList = len(o.listed) > 0
+		l.HasList = o.listed != nil
 		_, l.Listed = slices.BinarySearch(o.listed, partition)
 	}
 

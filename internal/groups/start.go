@@ -18,8 +18,8 @@ import (
 // any other group that could skip events, because a partition without a checkpoint may have been added after the start.
 // The snapshot must include checkpoints.
 func (s *Snapshot) IsNew() bool {
-	// A corrupt record may be a checkpoint or the list.
-	return len(s.Checkpoints) == 0 && len(s.Controls.Partitions) == 0 && len(s.Corrupt) == 0
+	// A corrupt record may be a checkpoint or the list. An empty list belongs to a group whose partitions have all left.
+	return len(s.Checkpoints) == 0 && s.Controls.Partitions == nil && len(s.Corrupt) == 0
 }
 
 // Start stores the first checkpoints of a new group, and lists their partitions, if nothing was written to the group

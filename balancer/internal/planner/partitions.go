@@ -6,6 +6,9 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -14,7 +17,7 @@ import (
 // updatePartitions updates the list of the group's partitions. It reports false if it has just written the list, which
 // the next round then reads.
 func (p *planner) updatePartitions(ctx context.Context, changes []groups.Change) (listed bool, err error) {
-	// Nil means that the list is missing or corrupt. An empty list is valid: an operator has removed the last partition.
+	// Nil means that the list is missing or corrupt. An empty list is valid: the last partition has departed.
 	all := p.view.Controls.Partitions
 
 	// The list can be long, so look at it only if it has changed. Without a list, try to restore it after any change.
@@ -48,6 +51,63 @@ func (p *planner) updatePartitions(ctx context.Context, changes []groups.Change)
 	}
 
 	return true, nil
+}
+
+// prune removes the partitions from the group's list that no member lists anymore. Otherwise the list of a service whose
+// partitions come and go would fill up, and so would each member's record of what it lacks.
+//
+// That loses nothing: checkpoints stay, and a member whose source lists a partition again adds it back.
+func (p *planner) prune(ctx context.Context) error {
+	// A job keeps its parts. And while a departed partition drains, each attempt lists the ownerships in vain.
+	if p.config.Finite || time.Since(p.prunedAt) < planEvery {
+		return nil
+	}
+
+	departed := p.departed()
+	if len(departed) == 0 {
+		return nil
+	}
+
+	p.prunedAt = time.Now()
+	removed, err := p.leadership.Prune(ctx, departed)
+	if len(removed) > 0 {
+		p.config.Log.Info("removed partitions that no member lists", zap.Int("partitions", len(removed)),
+			zap.String("first", removed[0]))
+	}
+
+	// The group continues with the list that the planner knows.
+	if errors.Is(err, tenure.ErrCorruptRecord) {
+		return nil
+	}
+
+	return err
+}
+
+// departed returns the partitions of the group's list that no member lists or is assigned, in byte order. It spares
+// those with a pause or a pin, so that the operator still sees them.
+func (p *planner) departed() []string {
+	lacked := groups.LackedByAll(p.view.Members)
+	if len(lacked) == 0 {
+		return nil
+	}
+
+	// A member that is away within its grace keeps its assignment, and may list more than the others.
+	assigned := make(map[string]bool)
+	for _, a := range p.assignments {
+		for _, id := range a.Partitions {
+			assigned[id] = true
+		}
+	}
+
+	controls := &p.view.Controls
+
+	return slices.DeleteFunc(lacked, func(id string) bool {
+		_, isListed := slices.BinarySearch(controls.Partitions, id)
+		_, isPaused := controls.Paused[id]
+		_, isPinned := controls.Pinned[id]
+
+		return !isListed || assigned[id] || isPaused || isPinned
+	})
 }
 
 // recordFinished updates the unfinished partitions. A job causes a round for each of its parts. If each round visited

@@ -80,7 +80,7 @@ func (s *latestStart) beforeFirst(ctx context.Context, group tenure.Group, id st
 // read returns the group's list of partitions, and whether the group is new.
 func (s *latestStart) read(ctx context.Context, group tenure.Group) (listed []string, isNew bool, err error) {
 	listed, err = s.records.ListPartitions(ctx, group)
-	if err != nil || len(listed) > 0 {
+	if err != nil || listed != nil {
 		return listed, false, err
 	}
 

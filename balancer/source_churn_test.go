@@ -1,0 +1,116 @@
+package balancer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// awaitList waits until the group's list has exactly these partitions.
+func (f *fleet) awaitList(ids ...string) *groups.Snapshot {
+	f.t.Helper()
+
+	return f.await(fmt.Sprint("the list is ", ids), func(s *groups.Snapshot) bool {
+		return slices.Equal(s.Controls.Partitions, ids)
+	})
+}
+
+// A source omits all partitions but one by mistake, and later lists them again.
+func TestPrune_LosesNoRecord(t *testing.T) {
+	run(t, 5, func(t *testing.T, f *fleet) {
+		stream := newChangingSource(f.ids)
+		f.make("a", stream.list, func(ctx context.Context, p *Partition) error {
+			if err := p.Checkpoint(tenure.At(p.Position().SequenceNumber() + 10)); err != nil {
+				return err
+			}
+
+			return idleHandler(ctx, p)
+		}, listEvery(100*time.Millisecond)).run()
+		f.awaitBalanced(1)
+
+		f.putControl("pause/1")
+		f.put("control", "pin/2", `{"owner_id":"a"}`)
+		f.awaitOwned("a", 4)
+
+		// The paused and the pinned partition stay in the list, so that the operator sees them.
+		stream.set([]string{"0"})
+		pruned := f.awaitList("0", "1", "2")
+		require.Contains(t, pruned.Controls.Paused, "1")
+		require.Contains(t, pruned.Controls.Pinned, "2")
+		require.Equal(t, tenure.At(9), pruned.Checkpoints["3"].Position)
+
+		// The others come back, and continue at their checkpoints.
+		stream.set(f.ids)
+		f.await("partition 3 has continued", func(s *groups.Snapshot) bool {
+			return s.Checkpoints["3"].Position == tenure.At(19)
+		})
+	})
+}
+
+// Its last checkpoint must not be newer than the list, or a stopped group would show it as a partition that was added.
+func TestPrune_WaitsForDrain(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		stream := newChangingSource(f.ids)
+		m := f.make("a", stream.list, slowlyDrainingHandler, listEvery(time.Second))
+		m.run()
+		m.awaitPhase(handling, f.ids...)
+
+		stream.set([]string{"0"})
+		require.NotContains(t, f.awaitList("0").Ownerships, "1")
+	})
+}
+
+// oversizedList returns a list that etcd refuses by default.
+func oversizedList() []string {
+	ids := make([]string, 2000)
+	for i := range ids {
+		ids[i] = fmt.Sprint(strings.Repeat("p", 900), i)
+	}
+
+	return ids
+}
+
+func TestSource_OversizedListStopsNoPartition(t *testing.T) {
+	runReal(t, 2, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+
+		core, logs := observer.New(zap.ErrorLevel)
+		stream := newChangingSource(f.ids)
+		m := f.make("a", stream.list, idleHandler, listEvery(time.Second), func(o *Options) { o.Logger = zap.New(core) })
+		m.run()
+		before := f.awaitBalanced(1)
+
+		stream.set(append(oversizedList(), f.ids...))
+		require.Eventually(t, func() bool { return logs.FilterMessageSnippet("get no owner").Len() > 0 },
+			testTimeout, 10*time.Millisecond)
+
+		// Another replica can still start, and gets its share.
+		f.make("b", stream.list, idleHandler, listEvery(time.Second), func(o *Options) { o.Logger = zap.NewNop() }).run()
+		f.awaitBalanced(2)
+		require.Equal(t, 1, f.claims(before.Revision))
+
+		// Once the list fits, new partitions get owners again.
+		f.ids = numbered(4)
+		stream.set(f.ids)
+		f.awaitBalanced(2)
+	})
+}
+
+func TestSource_OversizedListFailsNewGroup(t *testing.T) {
+	runReal(t, 0, func(t *testing.T, f *fleet) {
+		m := f.make("a", Fixed(oversizedList()...), idleHandler)
+		m.run()
+
+		require.ErrorIs(t, m.awaitRunResult(), ErrTooManyPartitions)
+	})
+}
