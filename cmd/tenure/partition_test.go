@@ -1,9 +1,12 @@
 package main
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // Partitions that a stream no longer has can be removed when they have no owner.
@@ -50,4 +53,61 @@ func TestPartitionRemove_RefusesWhatWouldRunAgain(t *testing.T) {
 	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","lacks":["4"]}`)
 	s.put(billingKeys+"control/pause/4", `{"failed":true,"survived":"812"}`)
 	s.operate("partition remove orders/billing 4").require(t, exitFailure, "partition 4 was paused by its owner")
+}
+
+// The operator does what "group show" advises, and the note about the partitions that have left is gone.
+func TestCheckpointDelete_RemovedDeletesOnlyThose(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	before := s.command("checkpoint", "export", "orders/billing").stdout
+
+	// The group's list no longer has these.
+	for i := range 20 {
+		s.put(fmt.Sprint(billingKeys, "checkpoint/tenant-", i), `{"sequence_number":7}`)
+	}
+
+	require.Contains(t, s.command("group", "show", "orders/billing").stdout,
+		"tenure checkpoint delete local/orders/billing --removed\n")
+	s.operate("checkpoint delete orders/billing --removed").require(t, exitOK, "20 deleted")
+
+	require.Equal(t, before, s.command("checkpoint", "export", "orders/billing").stdout)
+	require.NotContains(t, s.command("group", "show", "orders/billing").stdout, "removed")
+
+	// A nightly run may find none.
+	s.operate("checkpoint delete orders/billing --removed").require(t, exitOK, "0 deleted")
+	s.operate("checkpoint delete orders/billing 0 --removed").require(t, exitUsage, "either partitions, --all or --removed")
+}
+
+func TestPartitionRemove_IsAdvisedWithoutCheckpoint(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Partition 4 is paused, so it has stayed in the group's list.
+	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","lacks":["4"]}`)
+	s.put(billingKeys+"member/pod-10", `{"owner_id":"pod-10","lacks":["4"]}`)
+	require.Contains(t, s.command("group", "show", "orders/billing").stdout,
+		"tenure partition remove local/orders/billing 4\n")
+
+	s.operate("partition remove orders/billing 4").require(t, exitOK)
+	require.NotContains(t, s.command("group", "show", "orders/billing").stdout, "removed")
+}
+
+func TestDoctor_WarnsOfLongList(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	ids := make([]string, 1000)
+	for i := range ids {
+		ids[i] = fmt.Sprintf("%0900d", i)
+	}
+
+	s.put(billingKeys+"control/partitions", string(groups.EncodePartitions(ids)))
+
+	var about []string
+	for _, finding := range findings(t, s.command("doctor", "-o", "json"))["local/orders/billing"] {
+		about = append(about, string(finding.Severity)+": "+finding.What)
+	}
+
+	require.Contains(t, about,
+		"warning: its list of 1,000 partitions takes 57% of the request size that etcd allows by default")
 }

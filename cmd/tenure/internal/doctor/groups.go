@@ -67,7 +67,31 @@ func (e *examination) groups(ctx context.Context) {
 		}
 
 		e.skippedEvents(keys, s.Group)
+		e.listSize(s)
 	}
+}
+
+// defaultMaxRequestBytes is the default of etcd's --max-request-bytes. etcd does not report its setting.
+const defaultMaxRequestBytes = 1536 << 10
+
+// listSize warns if a group's list of partitions has used half of its room.
+func (e *examination) listSize(s *groups.Snapshot) {
+	size := len(groups.EncodePartitions(s.Controls.Partitions))
+	if size < defaultMaxRequestBytes/2 {
+		return
+	}
+
+	what := fmt.Sprintf("its list of %s partitions takes %d%% of the request size that etcd allows by default",
+		screen.Number(len(s.Controls.Partitions)), 100*size/defaultMaxRequestBytes)
+
+	// A job's list is usually complete from the start.
+	severity := inspect.Warning
+	if s.IsJob() {
+		severity = inspect.Note
+	}
+
+	e.report(severity, s.Group.String(), what,
+		"Once it is full, new partitions get no owner. Use fewer or shorter IDs, or divide them among several groups.")
 }
 
 // reportSummary reports a group that has no findings of its own.

@@ -7,46 +7,58 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 const deleteHelp = `Delete the checkpoints of partitions. Their next owners treat the partitions as new. For example,
 "tenure consume" starts at --from, and a part of a job starts over, even if it is done.
+
+A partition that no member lists anymore keeps its checkpoint, in case it comes back. --removed
+deletes all of those. Do not use it while the members' source omits partitions by mistake.
 ` + rewriteHelp
 
 func checkpointDeleteCommand(a *cli.App) *cobra.Command {
 	var f rewriteFlags
-	var all bool
+	var all, removed bool
 
 	command := &cobra.Command{
 		Use: "delete", Short: "Delete checkpoints", Long: deleteHelp,
-		Example: "  tenure checkpoint delete orders/billing 7",
+		Example: "  tenure checkpoint delete orders/billing 7\n  tenure checkpoint delete tenants/sync --removed",
 		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
-			if err := checkSelection(all, args); err != nil {
-				return err
+			isNamed := len(args) > 1
+			if ways := lists.Filter([]bool{isNamed, all, removed}, func(isUsed bool) bool { return isUsed }); len(ways) != 1 {
+				return problem.MisuseWith("specify either partitions, --all or --removed", inspect.ListPartitions(args[0]))
 			}
 
 			return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
-				return s.deleteCheckpoints(f, all, args[1:])
+				since := s.mirror.Snapshot()
+
+				switch {
+				case all:
+					return s.deleteCheckpoints(f, since, inspect.PartitionNames(since))
+				case removed:
+					return s.deleteCheckpoints(f, since, partitionsIf(since, isRemoved))
+				}
+
+				if err := checkKnown(since, "partition", args[1:]...); err != nil {
+					return err
+				}
+
+				return s.deleteCheckpoints(f, since, args[1:])
 			})
 		},
 	}
 
 	f.define(command.Flags())
 	command.Flags().BoolVar(&all, "all", false, allUsage)
+	command.Flags().BoolVar(&removed, "removed", false, "all partitions that no longer exist in the stream")
+
 	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated().Optional())
 }
 
-func (s *groupScope) deleteCheckpoints(f rewriteFlags, all bool, ids []string) error {
-	since := s.mirror.Snapshot()
-	if err := checkKnown(since, "partition", ids...); err != nil {
-		return err
-	}
-
-	if all {
-		ids = inspect.PartitionNames(since)
-	}
-
+func (s *groupScope) deleteCheckpoints(f rewriteFlags, since *groups.Snapshot, ids []string) error {
 	none := lists.Map(ids, func(id string) tenure.Checkpoint { return tenure.Checkpoint{Group: s.group, PartitionID: id} })
 	return s.rewrite(rewrite{rewriteFlags: f, since: since, targets: targetsOf(since, none...)})
 }

@@ -121,7 +121,12 @@ func (s *groupScope) noteOmitted(snapshot *groups.Snapshot, selected []string) {
 
 // streamPartitions returns the group's partitions, except those that were removed from the stream.
 func streamPartitions(s *groups.Snapshot) []string {
-	return lists.Map(lists.Filter(inspect.Partitions(s), func(p inspect.Partition) bool {
-		return p.Condition.State != inspect.Removed
-	}), func(p inspect.Partition) string { return p.ID })
+	return partitionsIf(s, func(p inspect.Partition) bool { return !isRemoved(p) })
+}
+
+func isRemoved(p inspect.Partition) bool { return p.Condition.State == inspect.Removed }
+
+// partitionsIf returns the IDs of the group's partitions that meet a condition.
+func partitionsIf(s *groups.Snapshot, condition func(inspect.Partition) bool) []string {
+	return lists.Map(lists.Filter(inspect.Partitions(s), condition), func(p inspect.Partition) string { return p.ID })
 }
