@@ -233,6 +233,12 @@ func (e *streamEnd) find(ctx context.Context) error {
 	err = e.checkAll(ctx, stored, func(ctx context.Context, p *partitionEnd) error {
 		return e.ask(ctx, func() (err error) {
 			p.bounds, err = e.boundsCovering(ctx, stored, p.id)
+
+			// An earlier run has paused it. It counts as behind, and must not keep us from reading the others.
+			if isBeyondEnd(err) && isPausedAsTruncated(stored, p.id) {
+				return nil
+			}
+
 			return err
 		})
 	})

@@ -40,6 +40,34 @@ func TestRunToEnd_RemembersTruncation(t *testing.T) {
 	})
 }
 
+func TestRunToEnd_LaterRunsReadOtherPartitions(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := consumertest.NewStream[int64](group, 2)
+		s.Append("0", upTo(10)...)
+		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
+
+		// Partition 0 loses its last five events, and never grows back.
+		restored := stating{s, func(source *consumer.Source) {
+			source.Bounds = func(ctx context.Context, id string) (consumer.Bounds, error) {
+				bounds, err := s.Source().Bounds(ctx, id)
+				if id == "0" {
+					bounds.Latest = tenure.At(4)
+				}
+
+				return bounds, err
+			}
+		}}
+
+		// Each night fails, but partition 1 gets its 20 events of the day handled.
+		for range 3 {
+			s.Append("1", upTo(20)...)
+			require.ErrorAs(t, <-w.runToEnd(restored, w.each(nil)), new(*consumer.TruncatedError))
+		}
+
+		require.Len(t, w.handled(), 10+3*20)
+	})
+}
+
 func TestRunToEnd_PausesAllTruncatedPartitions(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// There are more of them than concurrent calls of Bounds.
