@@ -252,6 +252,7 @@ func (g *generator) aroundLoop() {
 	spec := &g.s.Groups[0]
 	spec.Partitions = pick(g, 1, 2)
 	spec.Program.Handler = pick(g, "window", "flush")
+	spec.Program.Tables = maybe(g, 2, 2, 3)
 	g.failures = append(g.failures, "undecodable", "undecodable", "permanent")
 	g.actions = slices.Concat(g.someFailures(), some(g, 2, g.actions...), some(g, 3, "poison", "stop", "deploy", "skip"))
 
@@ -539,7 +540,7 @@ func (g *generator) vary(s step) step {
 		s.For = pick(g, s.For, forever)
 
 	case "unlist":
-		s.How = maybe(g, 2, "all")
+		s.How = maybe(g, 2, "all", "replace")
 		s.For = pick(g, s.For, forever)
 
 	case "join":

@@ -200,7 +200,7 @@ func (g *group) load(kvs []*mvccpb.KeyValue) {
 	g.lostFirstPlan = len(g.assigned) == 0
 
 	for _, m := range g.members {
-		m.restored = append(m.restored, g.records["control/partitions"])
+		m.laterLists = append(m.laterLists, g.records["control/partitions"])
 	}
 
 	for _, p := range g.partitions {
@@ -335,6 +335,10 @@ func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
 		g.graces[name].gracesLast()
 	case kind == "grace":
 		g.graces[name] = g.named(name)
+	case key == "control/partitions":
+		g.listChanged(after)
+		g.w.unsettle(0)
+		g.w.stir(0)
 	case kind == "control" && !strings.HasPrefix(name, "attempts/"):
 		g.w.unsettle(0)
 		g.w.stir(0)
@@ -387,6 +391,18 @@ func (g *group) memberChanged(name, value string) {
 	if value != "" {
 		g.named(name).membersCheckBeforeJoining()
 		g.membersStateKind()
+	}
+}
+
+func (g *group) listChanged(value string) {
+	for _, p := range g.partitions {
+		if !strings.Contains(value, strconv.Quote(p.id)) {
+			p.assignedPartitionsStayInList()
+		}
+	}
+
+	for _, m := range g.members {
+		m.laterLists = append(m.laterLists, value)
 	}
 }
 

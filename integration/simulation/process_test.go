@@ -113,7 +113,7 @@ type member struct {
 
 	everListed map[string]bool // by its source
 	groupsList string          // the record of the partitions, when it called its source before joining
-	restored   []string        // that record, after each restore of etcd since
+	laterLists []string        // that record, after each change or restore of etcd since
 	isHung     bool            // Its loop is blocked.
 
 	joinedAt    time.Duration

@@ -78,6 +78,7 @@ type program struct {
 	Checkpoints bool   `json:",omitzero"` // "flush" calls Receiver.Checkpoint after each batch.
 	Nacks       bool   `json:",omitzero"` // "window" calls Nack as soon as a request fails.
 	NacksAll    bool   `json:",omitzero"` // "flush" passes the error of a batch to the Nack of each event.
+	Tables      int    `json:",omitzero"` // "flush" divides a batch among that many requests, unless it has snapshots.
 	JoinsErrors bool   `json:",omitzero"` // Each error is joined with another, which does not change its class.
 
 	Bounds bool `json:",omitzero"` // The stream has bounds and a generation.

@@ -95,7 +95,7 @@ func variantsOf(action string) []string {
 	case "cut", "cut all":
 		return []string{"requests", "responses", "refused", "reset", "slow", "watches"}
 	case "unlist":
-		return []string{"all"}
+		return []string{"all", "replace"}
 	case "restore etcd":
 		return []string{"twice", "hasty"}
 	case "truncate":
@@ -273,6 +273,11 @@ func (w *world) unlist(s step) {
 		return
 	}
 
+	if s.How == "replace" {
+		w.replacePartitions(g, 1+s.N%3)
+		return
+	}
+
 	o := &omission{machine: s.Machine, from: p.index, to: p.index + 1 + s.N}
 	if s.N == 6 {
 		o.from = 0
@@ -293,6 +298,21 @@ func (w *world) unlist(s step) {
 	}
 
 	w.sleep(2 * w.sourceInterval())
+}
+
+// replacePartitions is a source whose partitions come and go: in each interval, a new one replaces the oldest.
+func (w *world) replacePartitions(g *group, count int) {
+	for range count {
+		if oldest := find(g.partitions, (*partition).isListed); oldest != nil {
+			g.omissions = append(g.omissions, &omission{machine: allMachines, from: oldest.index, to: oldest.index + 1})
+		}
+
+		g.addPartition()
+		w.listsChanged()
+		w.sleep(w.sourceInterval())
+	}
+
+	w.sleep(w.sourceInterval())
 }
 
 // hang blocks the loops of the process's members, from their next event on.
