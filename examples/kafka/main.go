@@ -75,13 +75,16 @@ func run(ctx context.Context) error {
 	case "":
 		return consume(ctx, etcd, topic)
 	case "import-offsets":
-		return topic.ImportOffsets(ctx, etcd)
+		return topic.ImportOffsets(ctx, etcd, false)
+	case "import-offsets --ignore-epochs":
+		return topic.ImportOffsets(ctx, etcd, true)
 	case "export-offsets":
 		return topic.ExportOffsets(ctx, etcd, false)
 	case "export-offsets --allow-rewind":
 		return topic.ExportOffsets(ctx, etcd, true)
 	default:
-		return fmt.Errorf("the arguments are %q: want none, import-offsets or export-offsets [--allow-rewind]", command)
+		return fmt.Errorf("the arguments are %q: want none, import-offsets [--ignore-epochs] or "+
+			"export-offsets [--allow-rewind]", command)
 	}
 }
 

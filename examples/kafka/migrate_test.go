@@ -4,10 +4,12 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -97,6 +99,49 @@ func playOutOfRange(t *testing.T, broker *kafkatest.Broker) {
 	p.produce(20)
 	p.applyInKafkaGroup(40, kgo.NewOffset().AtEnd()).Close()
 	p.requireExactlyOnce()
+}
+
+// sarama 1.62.0 commits the leader epoch 0 in a transaction, whatever the record's is.
+func TestMigration_OldLeaderEpoch(t *testing.T) {
+	t.Parallel()
+	broker := kafkatest.Start(t, "group.initial.rebalance.delay.ms=0")
+	p := newPlay(t, broker, 1)
+
+	// The leader changes after 10 records, and Kafka's group handles 30.
+	p.produce(10)
+	snapshot := broker.Snapshot(t)
+	broker.Stop(t)
+	broker.Restart(t)
+	p.produce(20)
+	p.applyInKafkaGroup(30, kgo.NewOffset().AtStart()).Close()
+
+	var offsets kadm.Offsets
+	offsets.AddOffset(p.topic, 0, 30, 0)
+	require.NoError(t, p.admin().CommitAllOffsets(t.Context(), "billing", offsets))
+
+	// A log that was truncated at 10 and has grown back would look the same, so the operator decides.
+	p.requireRefusal("import-offsets", "add --ignore-epochs")
+	p.migrate("import-offsets --ignore-epochs")
+
+	// The checkpoint has the record's own epoch.
+	exported, err := p.tenure("checkpoint export")
+	require.NoError(t, err)
+	require.Regexp(t, `"29@epoch[1-9]`, string(exported))
+
+	// The partition is healthy.
+	p.produce(10)
+	a := p.start("a")
+	p.requireExactlyOnce()
+	p.stop(a)
+
+	// A real truncation still pauses it.
+	broker.Restore(t, snapshot)
+	broker.Restart(t)
+	p.produce(5)
+	p.start("a")
+	p.awaitPartitions(func(c *assert.CollectT, all []partition) {
+		require.Contains(c, fmt.Sprint(all[0].Controls), "tenure checkpoint truncate")
+	})
 }
 
 // applyInKafkaGroup applies and commits n records as a member of Kafka's own group, which it returns. A partition

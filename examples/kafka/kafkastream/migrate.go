@@ -15,7 +15,10 @@ import (
 
 // ImportOffsets stores the committed offsets of the Kafka group with the same name as checkpoints. Both groups must be
 // stopped, and Tenure's must have no checkpoints. A partition without a committed offset starts at its first record.
-func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client) error {
+//
+// Unless ignoreEpochs is set, it stores nothing if an offset was committed with an older leader epoch than its record
+// has. The log may have been truncated since. But sarama 1.62.0 also commits such epochs, and the two look the same.
+func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client, ignoreEpochs bool) error {
 	return s.whileStopped(ctx, etcd, func(claims map[int32]*etcdstore.Claim) error {
 		committed, err := s.fetchOffsets(ctx)
 		if err != nil {
@@ -42,9 +45,22 @@ func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client) error
 			if next, found := committed.Lookup(s.topic, partition); found && next.At > 0 {
 				last = positionOf(next.At-1, next.LeaderEpoch)
 			}
-			if positions[partition], err = s.withinBounds(ctx, partition, last); err != nil {
+			if last, err = s.withinBounds(ctx, partition, last); err != nil {
 				return err
 			}
+
+			// With the committed epoch, the consumer would pause the partition. With none, it would miss a later truncation.
+			epoch, err := s.epochInLog(ctx, partition, last)
+			switch {
+			case err != nil:
+				return err
+			case epoch > epochOf(last) && !ignoreEpochs:
+				return fmt.Errorf("partition %d was committed at %v, but that record has leader epoch %d, so nothing was "+
+					"imported: move Kafka's group back if the log was truncated, or add --ignore-epochs if its client "+
+					"commits old epochs, as sarama does", partition, last.Offset(), epoch)
+			}
+
+			positions[partition] = positionOf(last.SequenceNumber(), epoch).WithGeneration(last.Generation())
 		}
 
 		for partition, claim := range claims {
@@ -54,6 +70,30 @@ func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client) error
 		}
 		return nil
 	})
+}
+
+// epochInLog returns the leader epoch that the record at a position has now. It returns the position's own if that is -1,
+// or unknown to the broker.
+func (s *Stream) epochInLog(ctx context.Context, partition int32, at tenure.Position) (int32, error) {
+	for epoch := epochOf(at); epoch >= 0; epoch++ {
+		var request kadm.OffsetForLeaderEpochRequest
+		request.Add(s.topic, partition, epoch)
+
+		ends, err := kadm.NewClient(s.client).OffsetForLeaderEpoch(ctx, request)
+		end := ends[s.topic][partition]
+		if err := errors.Join(err, end.Err); err != nil {
+			return 0, fmt.Errorf("find the end of leader epoch %d in partition %d: %w", epoch, partition, err)
+		}
+
+		if end.EndOffset > at.SequenceNumber() {
+			return epoch, nil
+		}
+		if end.EndOffset < 0 {
+			break
+		}
+	}
+
+	return epochOf(at), nil
 }
 
 // ExportOffsets commits the checkpoints as the offsets of the Kafka group with the same name. Both groups must be
