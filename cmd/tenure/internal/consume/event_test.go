@@ -35,6 +35,10 @@ func TestEncoding_Events(t *testing.T) {
 		}, `{"partition":"3","sequence_number":1,"offset":"o","enqueued_time":"2026-05-01T12:00:00.12Z","key":"customer-7",` +
 			`"properties":{"n":"9007199254740993","nothing":null,"s":"a\nb","t":true},"body":"<b>\nüñ</b>"}`},
 		"empty body": {func(e *azeventhubs.ReceivedEventData) { e.Body = nil }, bare + `"body":""}`},
+		"tombstone": {func(e *azeventhubs.ReceivedEventData) {
+			e.Body = nil
+			e.RawAMQPMessage = &azeventhubs.AMQPAnnotatedMessage{}
+		}, `{"partition":"3","sequence_number":1,"offset":"o"}`},
 		"binary body": {func(e *azeventhubs.ReceivedEventData) {
 			e.Body = []byte{0xff, 0x00}
 		}, bare + `"body_base64":"/wA="}`},
