@@ -47,3 +47,29 @@ func TestEventHubs_ReloadsRotatedKey(t *testing.T) {
 	a.stop()
 	s.requireOnceInOrder()
 }
+
+// After the failover of an IoT Hub, its endpoint has another host and name. The old one never comes back.
+func TestEventHubs_ReportsReplacedHub(t *testing.T) {
+	t.Parallel()
+	old := hubsim.Start(t, hubsim.Options{Hub: "plant-east"})
+
+	file := filepath.Join(t.TempDir(), "connection-string")
+	require.NoError(t, os.WriteFile(file, []byte(old.HubConnectionString()), 0o600))
+
+	stream, err := eventhubs.FromFile(file, "", azeventhubs.DefaultConsumerGroup,
+		&eventhubs.Options{Client: azeventhubs.ConsumerClientOptions{RetryOptions: quickRetries}})
+	require.NoError(t, err)
+	defer func() { _ = stream.Close() }() // Its connection is lost.
+	require.NoError(t, stream.Ping(t.Context()))
+
+	// An outage alone has no such remedy.
+	old.Stop()
+	err = stream.Ping(t.Context())
+	require.Error(t, err)
+	require.NotContains(t, err.Error(), "restart")
+
+	// The operator replaces the file.
+	replaced := strings.Replace(old.HubConnectionString(), "plant-east", "plant-west", 1)
+	require.NoError(t, os.WriteFile(file, []byte(replaced), 0o600))
+	require.ErrorContains(t, stream.Ping(t.Context()), "another event hub: restart the process")
+}

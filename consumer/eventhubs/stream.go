@@ -96,7 +96,8 @@ func (s *Stream) Group() tenure.Group { return s.client.Group() }
 //   - The lag does not count expired events. If a position has only an offset, or belongs to an earlier hub of the same
 //     name, all retained events count. The numbers are dense, so a consumer balances by load.
 //   - Alive returns an error once Event Hubs has rejected the stream's key, token or identity for five minutes, and the
-//     error explains what to fix. It sends no requests. An unreachable hub does not count.
+//     error explains what to fix. It sends no requests. An unreachable hub does not count, unless the file of
+//     [FromFile] names another hub by then.
 func (s *Stream) Source() consumer.Source {
 	return consumer.Source{
 		Group:      s.Group(),

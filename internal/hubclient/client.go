@@ -109,6 +109,8 @@ func NewClientFromConnectionString(
 	switch {
 	case trim.HasQuotes(connectionString):
 		return nil, errors.New("the connection string is in quotation marks: remove them")
+	case err != nil && IsOfIoTHub(connectionString):
+		return nil, errors.New("the connection string is an IoT Hub's own, or a device's: " + IoTHubAdvice)
 	case err != nil:
 		// The SDK's error may contain the key.
 		return nil, errors.New("the connection string is not valid: it must have the parts Endpoint=sb://..., " +

@@ -25,6 +25,14 @@ const doubtLimit = 40 * time.Second
 const ClosedAdvice = "the connection string must have UseDevelopmentEmulator=true for an emulator, " +
 	"and must not have it for Azure"
 
+// IoTHubAdvice is the remedy for a connection string that satisfies [IsOfIoTHub].
+const IoTHubAdvice = "use the Event Hub-compatible endpoint, from the IoT Hub's built-in endpoints"
+
+// IsOfIoTHub reports whether a connection string is for the API of an IoT Hub, which the SDK cannot read events from.
+func IsOfIoTHub(connectionString string) bool {
+	return strings.Contains(";"+strings.ToLower(connectionString), ";hostname=")
+}
+
 // doubt tracks whether a client's settings may be wrong.
 type doubt struct {
 	mu        sync.Mutex
@@ -71,6 +79,11 @@ func IsPassing(err error) bool { return !isMistake(err) && (isOutage(err) || isA
 
 // IsLimited reports whether a partition has the maximum number of readers, or the namespace that of connections.
 func IsLimited(err error) bool { return mentions(err, "amqp:resource-limit-exceeded") }
+
+// IsBusy reports whether Event Hubs has throttled a request, as it does above its quota of queries.
+func IsBusy(err error) bool {
+	return StatusOf(err) == http.StatusServiceUnavailable || mentions(err, "com.microsoft:server-busy")
+}
 
 // isMistake reports whether err shows that a name or the credentials are wrong.
 func isMistake(err error) bool {

@@ -21,9 +21,14 @@ var ErrUnauthorized = errors.New("event hubs rejects the client")
 // ErrRenewed means that a call has failed with a client that was replaced in the meantime. The call must be retried.
 var ErrRenewed = errors.New("the connection string has been replaced")
 
+// errOtherHub means that the file with the connection string names another hub. The client cannot follow it, because the
+// readers would continue there at the positions of this one.
+var errOtherHub = errors.New("the file now has the connection string of another event hub: restart the process to use it")
+
 // Renew handles err from a call that was made with the SDK client used. If Event Hubs rejected the connection string
 // and its file has changed, Renew creates a new client. It returns ErrRenewed if used is no longer the current client.
-// Otherwise it returns err, with a remedy if the credentials were rejected. operation names the call in AuthFailures.
+// Otherwise it returns err, with a remedy if the credentials were rejected or the hub was replaced. operation names the
+// call in AuthFailures.
 func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, operation string, err error) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
@@ -35,8 +40,12 @@ func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, op
 		return ErrRenewed
 	}
 
-	if c.isClosed || !isUnauthorized(err) {
+	if c.isClosed {
 		return err
+	}
+
+	if !isUnauthorized(err) {
+		return c.explainIfReplaced(operation, err)
 	}
 
 	if c.tokens != nil {
@@ -56,6 +65,31 @@ func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, op
 
 	c.AuthFailures.Accepted(operation)
 	return ErrRenewed
+}
+
+// explainIfReplaced adds a remedy to err if the hub is gone, and the file now names another one. That happens after the
+// failover of an IoT Hub. Waiting cannot help then, so the failure counts as a rejection.
+func (c *Client) explainIfReplaced(operation string, err error) error {
+	isGone := isMistake(err) || IsPassing(err)
+	if c.file == "" || !isGone || errors.Is(err, context.Canceled) {
+		return err
+	}
+
+	// A file that cannot be used explains nothing.
+	text, _ := readSecret(c.file)
+	if parsed, parseErr := azeventhubs.ParseConnectionString(text); parseErr != nil || c.isSameHub(parsed) {
+		return err
+	}
+
+	remedy := fmt.Errorf("%s: %w", c.credentials, errOtherHub)
+	c.AuthFailures.Rejected(operation, remedy)
+
+	return fmt.Errorf("%w: %w", remedy, err)
+}
+
+func (c *Client) isSameHub(parsed azeventhubs.ConnectionStringProperties) bool {
+	isSameNamespace := strings.EqualFold(parsed.FullyQualifiedNamespace, c.transport.target.namespace)
+	return isSameNamespace && (parsed.EntityPath == nil || strings.EqualFold(*parsed.EntityPath, c.group.Stream))
 }
 
 // reloadClient creates a new client if the file with the connection string has changed. Otherwise it returns the remedy
@@ -79,11 +113,8 @@ func (c *Client) reloadClient() error {
 		return errors.New("the file has no valid connection string")
 	}
 
-	// With another hub, the readers would continue there at the positions of this one.
-	isSameNamespace := strings.EqualFold(parsed.FullyQualifiedNamespace, c.transport.target.namespace)
-	isSameHub := parsed.EntityPath == nil || strings.EqualFold(*parsed.EntityPath, c.group.Stream)
-	if !isSameNamespace || !isSameHub {
-		return errors.New("the file now has the connection string of another event hub: restart the process to use it")
+	if !c.isSameHub(parsed) {
+		return errOtherHub
 	}
 
 	client, err := c.newSDK(&text, c.transport)

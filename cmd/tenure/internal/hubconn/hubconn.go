@@ -226,6 +226,11 @@ func (c Credentials) openWithConnectionString(
 
 // invalidConnectionString returns an error that does not quote the connection string, which is a secret.
 func invalidConnectionString(text string) error {
+	if hubclient.IsOfIoTHub(text) {
+		return problem.Misuse("the connection string is an IoT Hub's own, or a device's",
+			"To read its events, "+hubclient.IoTHubAdvice+".")
+	}
+
 	var missing string
 	for _, part := range []string{"Endpoint", "SharedAccessKeyName", "SharedAccessKey"} {
 		if !strings.Contains(";"+strings.ToLower(text), ";"+strings.ToLower(part)+"=") {

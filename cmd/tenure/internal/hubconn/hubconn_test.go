@@ -46,6 +46,10 @@ func TestOpen_ChecksCredentialsAgainstGroup(t *testing.T) {
 			keyed("SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true;Endpoint=http://"), hubGroup("", "a"),
 			"cannot be read",
 		},
+		"of an IoT Hub": {
+			"HostName=plant.azure-devices.net;SharedAccessKeyName=service;SharedAccessKey=secret", hubGroup("", "a"),
+			"Event Hub-compatible endpoint",
+		},
 		"quoted": {`"` + whole + `"`, hubGroup("", "a"), "without quotation marks"},
 		"storage account": {
 			keyed("DefaultEndpointsProtocol=https;AccountName=a;AccountKey="), hubGroup("", "a"), "storage account",
