@@ -351,3 +351,27 @@ func TestResetIfNew_MoreRunsThanLinksAllSucceed(t *testing.T) {
 
 	f.requireCheckpoints(-1, -1)
 }
+
+func TestResetIfNew_RunsBeyondQueryQuotaAllSucceed(t *testing.T) {
+	t.Parallel()
+	const partitions = 100
+	f := newFixture(t, hubsim.Options{Partitions: partitions, Events: 10 * partitions})
+	f.hub.EnforceQuotas(5000, 50)
+
+	// The first queries are held, so that a busy machine does not spread the runs out.
+	f.hub.HoldPartitionQueries()
+	runs := make([]*process, 4)
+	for i := range runs {
+		runs[i] = f.startIfNew("latest")
+	}
+
+	f.await("all runs have sent a query", func() bool { return f.hub.Requests().Held >= len(runs) })
+	f.hub.Heal()
+
+	for _, run := range runs {
+		require.Empty(t, run.lines())
+	}
+
+	require.Positive(t, f.hub.Requests().Refused)
+	f.requireCheckpoints(slices.Repeat([]int64{9}, partitions)...)
+}

@@ -229,6 +229,10 @@ func (s *groupScope) locateAll(f resetFlags, stream consume.Stream, ids []string
 
 	return targets, s.resolve(f.rewriteFlags, stream, targets,
 		func(ctx context.Context, c tenure.Checkpoint) (tenure.Checkpoint, error) {
+			if f.ifNew {
+				return whileBusy(ctx, func() (tenure.Checkpoint, error) { return locate(ctx, stream, c, to.Time) })
+			}
+
 			return locate(ctx, stream, c, to.Time)
 		})
 }

@@ -23,8 +23,8 @@ import (
 // This file is "tenure checkpoint reset --if-new". A deployment repeats that command, perhaps in all of its pods
 // concurrently, so it writes all checkpoints or none, and only to a group that has not started. See decision 118.
 
-// linkWait is for how long a run tries again while the hub has no link to spare.
-const linkWait = 30 * time.Second
+// quotaWait is for how long a run repeats a request that the hub refuses because of other runs.
+const quotaWait = 30 * time.Second
 
 // startGroup gives the named group its start position, if it is new.
 func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to consume.Target) error {
@@ -46,21 +46,36 @@ func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to c
 	return withAnyGroup(ctx, a, name, func(s *groupScope) error { return s.startIfNew(f, to) })
 }
 
-// startIfNew waits for its turn at the hub, which allows five links to a partition. If six pods run the command, one
-// is refused before any of the others has started the group.
+// startIfNew waits for its turn at the hub, which allows five links to a partition, and 50 queries a second. If six pods
+// run the command, one is refused before any of the others has started the group.
 func (s *groupScope) startIfNew(f resetFlags, to consume.Target) error {
-	deadline := time.Now().Add(linkWait)
+	deadline := time.Now().Add(quotaWait)
 	backoff := retry.NewBackoff(time.Second, 4*time.Second)
 
 	for {
 		err := s.tryStartIfNew(f, to)
-		if !hubclient.IsLimited(err) || time.Now().After(deadline) {
+		isRefused := hubclient.IsLimited(err) || hubclient.IsBusy(err)
+		if !isRefused || time.Now().After(deadline) {
 			return err
 		}
 
 		s.Notef("the event hub has too many readers (will retry)")
 		if err := backoff.Wait(s.ctx); err != nil {
 			return fmt.Errorf("wait for a link: %w", err)
+		}
+	}
+}
+
+// whileBusy repeats a query about one partition while the hub throttles it. If the pods started over instead, none
+// might ever get through all partitions.
+func whileBusy(ctx context.Context, query func() (tenure.Checkpoint, error)) (tenure.Checkpoint, error) {
+	deadline := time.Now().Add(quotaWait)
+	backoff := retry.NewBackoff(time.Second, 4*time.Second)
+
+	for {
+		c, err := query()
+		if !hubclient.IsBusy(err) || time.Now().After(deadline) || backoff.Wait(ctx) != nil {
+			return c, err
 		}
 	}
 }
