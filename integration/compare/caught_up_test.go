@@ -182,7 +182,9 @@ func (h *liveHub) loop() (pid int, stop func()) {
 }
 
 func (h *liveHub) process() (pid int, stop func()) {
-	read := func(ctx context.Context, partition *azeventhubs.ProcessorPartitionClient) { h.receiveSingly(ctx, partition) }
+	read := func(ctx context.Context, partition *azeventhubs.ProcessorPartitionClient) {
+		h.receiveSingly(ctx, partition)
+	}
 	return os.Getpid(), h.world.runProcessor(h.t, h.hub.HubConnectionString(), h.group, read)
 }
 
