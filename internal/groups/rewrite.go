@@ -167,6 +167,10 @@ func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, option
 func (s *Store) rewriteSome(
 	ctx context.Context, since *Snapshot, targets []PartitionRecords, options RewriteOptions,
 ) (int, error) {
+	// Each takes at least one operation. If we prepared all that are left, a large rewrite would take quadratic time.
+	maxOps, _ := s.Session.Txn.Limits.Get()
+	targets = targets[:min(len(targets), maxOps)]
+
 	all := make([]rewrite, len(targets))
 	for i, target := range targets {
 		c := target.Checkpoint

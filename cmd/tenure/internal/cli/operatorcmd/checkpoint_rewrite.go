@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/spf13/pflag"
@@ -335,6 +336,7 @@ func (s *groupScope) write(r rewrite) error {
 	total := len(r.targets)
 	races := 0
 
+	var notedAt time.Time
 	isWritten := make(map[string]bool)
 	progress := func(written []groups.PartitionRecords) {
 		for _, records := range written {
@@ -342,7 +344,8 @@ func (s *groupScope) write(r rewrite) error {
 		}
 
 		races = 0
-		if len(isWritten) < total {
+		if len(isWritten) < total && time.Since(notedAt) >= time.Second {
+			notedAt = time.Now()
 			s.Notef("%d of %d checkpoints changed", len(isWritten), total)
 		}
 	}
@@ -371,7 +374,8 @@ func (s *groupScope) write(r rewrite) error {
 // writeOnce stores the targets of a rewrite, up to the first transaction that fails.
 func (s *groupScope) writeOnce(r rewrite, progress func([]groups.PartitionRecords)) error {
 	// The time limit starts only now, because the reader of standard output may have been slow.
-	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
+	const targetsPerLimit = 5000
+	bounded, cancel := context.WithTimeout(s.ctx, readLimit*time.Duration(1+len(r.targets)/targetsPerLimit))
 	defer cancel()
 
 	next := lists.Map(r.targets, func(t target) groups.PartitionRecords { return t.PartitionRecords })
