@@ -98,7 +98,7 @@ func hubEvent(partition string, from *azeventhubs.ReceivedEventData) *event {
 	case raw != nil && len(raw.Body.Data) > 1:
 		// The SDK sets Body only if the message has a single data section.
 		e.setBody(bytes.Join(raw.Body.Data, nil))
-	case raw != nil && len(raw.Body.Data) == 0:
+	case raw != nil && len(raw.Body.Data) == 0 && from.Body == nil:
 		// A null is the tombstone of a compacted hub, and must not look like an empty body.
 	default:
 		e.setBody(from.Body)
