@@ -78,7 +78,19 @@ func TestCheckpointDelete_RemovedDeletesOnlyThose(t *testing.T) {
 	s.operate("checkpoint delete orders/billing 0 --removed").require(t, exitUsage, "either partitions, --all or --removed")
 }
 
-func TestPartitionRemove_IsAdvisedWithoutCheckpoint(t *testing.T) {
+// No present member lists these partitions, but the planner has kept them in the group's list.
+func TestCheckpointDelete_RemovedSparesPausedAndReserved(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","lacks":["3","4"]}`)
+	s.put(billingKeys+"member/pod-10", `{"owner_id":"pod-10","lacks":["3","4"]}`)
+	s.put(billingKeys+"checkpoint/3", `{"sequence_number":7}`)
+	s.put(billingKeys+"checkpoint/4", `{"sequence_number":7}`)
+
+	s.operate("checkpoint delete orders/billing --removed").require(t, exitOK, "0 deleted")
+}
+
+func TestPartitionRemove_IsAdvisedForPausedPartition(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 

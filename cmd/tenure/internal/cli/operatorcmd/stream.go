@@ -121,10 +121,8 @@ func (s *groupScope) noteOmitted(snapshot *groups.Snapshot, selected []string) {
 
 // streamPartitions returns the group's partitions, except those that were removed from the stream.
 func streamPartitions(s *groups.Snapshot) []string {
-	return partitionsIf(s, func(p inspect.Partition) bool { return !isRemoved(p) })
+	return partitionsIf(s, func(p inspect.Partition) bool { return p.Condition.State != inspect.Removed })
 }
-
-func isRemoved(p inspect.Partition) bool { return p.Condition.State == inspect.Removed }
 
 // partitionsIf returns the IDs of the group's partitions that meet a condition.
 func partitionsIf(s *groups.Snapshot, condition func(inspect.Partition) bool) []string {
