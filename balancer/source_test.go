@@ -172,7 +172,7 @@ func TestSource_AddsPartitions(t *testing.T) {
 // When a handler fails, its member calls the source immediately, because the partition may no longer exist. Partitions
 // that no member lists are released, and do not count for the balance.
 func TestSource_DropsPartitions(t *testing.T) {
-	run(t, 6, func(t *testing.T, f *fleet) {
+	run(t, 6, func(_ *testing.T, f *fleet) {
 		remaining := f.ids[:4]
 		dropped := f.ids[4:]
 

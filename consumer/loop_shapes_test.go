@@ -30,8 +30,8 @@ func TestLoopShapes_FindBadEventOrFinish(t *testing.T) {
 	}
 }
 
-// Both programs send five batches to a rate limit, and take 4 to 8 minutes. The first has a small window, and would take
-// half an hour if that were bisected. The second has a large one, and would take hours if it were not.
+// Both programs send five batches to a rate limit, and take 4 to 8 minutes. The first has a small window, and would
+// take half an hour if that were bisected. The second has a large one, and would take hours if it were not.
 func TestLoopShapes_OnlyLargeWindowsAreBisectedAtRateLimit(t *testing.T) {
 	t.Parallel()
 
@@ -312,7 +312,8 @@ func (s *loopShape) respond(batch []received) (answers []answer, took time.Durat
 
 	if s.fault == refusalsFirst {
 		refused := slices.DeleteFunc(slices.Clone(answers), func(a answer) bool { return a.err == nil })
-		answers = append(refused, slices.DeleteFunc(answers, func(a answer) bool { return a.err != nil })...)
+		accepted := slices.DeleteFunc(answers, func(a answer) bool { return a.err != nil })
+		answers = slices.Concat(refused, accepted)
 	}
 
 	return answers, 20*time.Millisecond + time.Duration(s.random.Int64N(int64(100*time.Millisecond)))

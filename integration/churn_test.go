@@ -112,7 +112,8 @@ func TestChurn_LeavesNothingBehind(t *testing.T) {
 		}
 	}
 
-	t.Logf("after %d rooms: records %d, at first %d; heap %d, at first %d", s.opened, records, firstRecords, heap, firstHeap)
+	t.Logf("after %d rooms: records %d, at first %d; heap %d, at first %d",
+		s.opened, records, firstRecords, heap, firstHeap)
 	require.Less(t, records, firstRecords*5/4)
 	require.Less(t, heap, 2*firstHeap)
 }

@@ -75,7 +75,8 @@ func TestCheckpointDelete_RemovedDeletesOnlyThose(t *testing.T) {
 
 	// A nightly run may find none.
 	s.operate("checkpoint delete orders/billing --removed").require(t, exitOK, "0 deleted")
-	s.operate("checkpoint delete orders/billing 0 --removed").require(t, exitUsage, "either partitions, --all or --removed")
+	s.operate("checkpoint delete orders/billing 0 --removed").
+		require(t, exitUsage, "either partitions, --all or --removed")
 }
 
 // No present member lists these partitions, but the planner has kept them in the group's list.

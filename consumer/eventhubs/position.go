@@ -45,8 +45,8 @@ func beforeRetained(partition azeventhubs.PartitionProperties) tenure.Position {
 // startAfter returns the start position for the events after at, which must not be zero. Like the SDK's Processor, it
 // prefers the offset to the sequence number.
 func startAfter(at tenure.Position) azeventhubs.StartPosition {
-	// The SDK puts the offset between apostrophes in the link's filter, without escaping. Event Hubs issues no such offset,
-	// but any client that can write the prefix may have stored it.
+	// The SDK puts the offset between apostrophes in the link's filter, without escaping. Event Hubs issues no such
+	// offset, but any client that can write the prefix may have stored it.
 	offset := at.Offset()
 	if offset != "" && offset != record.BeforeFirst().Offset() && !strings.Contains(offset, "'") {
 		return azeventhubs.StartPosition{Offset: &offset}

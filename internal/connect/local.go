@@ -14,8 +14,9 @@ import (
 
 // This file keeps the client's token and password from other users of its machine.
 //
-// By default, etcd advertises localhost:2379. To a client on another machine, that is its own, where any user can listen.
-// That user would get the token with the monitor's first probe, and the password once the client uses the address.
+// By default, etcd advertises localhost:2379. To a client on another machine, that is its own, where any user can
+// listen. That user would get the token with the monitor's first probe, and the password once the client uses the
+// address.
 
 // exposesPassword reports whether the client has a password, but cannot verify who gets it.
 func (s Settings) exposesPassword() bool {
@@ -50,7 +51,9 @@ func (c remoteCredentials) ClientHandshake(
 	ctx context.Context, authority string, conn net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
 	server, isTCP := conn.RemoteAddr().(*net.TCPAddr)
-	isConfigured := slices.ContainsFunc(c.configured, func(endpoint string) bool { return addressOf(endpoint) == authority })
+	isConfigured := slices.ContainsFunc(c.configured, func(endpoint string) bool {
+		return addressOf(endpoint) == authority
+	})
 
 	if isTCP && server.IP.IsLoopback() && !isConfigured {
 		return nil, nil, fmt.Errorf("%s leads to this machine, and gets no password or token without TLS", authority)

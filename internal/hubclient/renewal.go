@@ -21,9 +21,10 @@ var ErrUnauthorized = errors.New("event hubs rejects the client")
 // ErrRenewed means that a call has failed with a client that was replaced in the meantime. The call must be retried.
 var ErrRenewed = errors.New("the connection string has been replaced")
 
-// errOtherHub means that the file with the connection string names another hub. The client cannot follow it, because the
-// readers would continue there at the positions of this one.
-var errOtherHub = errors.New("the file now has the connection string of another event hub: restart the process to use it")
+// errOtherHub means that the file with the connection string names another hub. The client cannot follow it, because
+// the readers would continue there at the positions of this one.
+var errOtherHub = errors.New(
+	"the file now has the connection string of another event hub: restart the process to use it")
 
 // Renew handles err from a call that was made with the SDK client used. If Event Hubs rejected the connection string
 // and its file has changed, Renew creates a new client. It returns ErrRenewed if used is no longer the current client.

@@ -97,6 +97,8 @@ func TestShareTokens_OutlastsRejections(t *testing.T) {
 // A program moves to an Azure identity, and its setting still holds the connection string.
 func TestNewClient_RefusesConnectionStringAsName(t *testing.T) {
 	t.Parallel()
+
+	//nolint:gosec // It is no real key.
 	const secret = "Endpoint=sb://shop.invalid/;SharedAccessKeyName=listen;SharedAccessKey=canary"
 
 	requireRefused := func(_ *Client, err error) {

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
@@ -50,8 +50,9 @@ type Feed struct {
 	// OnlyDeletions makes etcd filter out all other events.
 	OnlyDeletions bool
 
-	// Known returns the feed's own record with a key, or nil. If it is set, a large range is listed in pages, and Reset gets
-	// the feed's own records where they are unchanged. Otherwise each listing needs memory for three copies of the range.
+	// Known returns the feed's own record with a key, or nil. If it is set, a large range is listed in pages, and Reset
+	// gets the feed's own records where they are unchanged. Otherwise each listing needs memory for three copies of the
+	// range.
 	Known func(key string) *mvccpb.KeyValue
 }
 
@@ -150,7 +151,7 @@ func (f Feed) reuse(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	}
 
 	// After a restore, the same revision can stand for another write.
-	if known := f.Known(string(kv.Key)); proto.Equal(known, kv) {
+	if known := f.Known(string(kv.Key)); isSameRecord(known, kv) {
 		return known
 	}
 
@@ -205,4 +206,13 @@ func (s *Session) untilResync() context.Context {
 	defer s.mu.Unlock()
 
 	return s.watches
+}
+
+// isSameRecord reports whether known, which may be nil, equals a listed record with its key. The revision alone would
+// not do, because a restored etcd can use it again.
+func isSameRecord(known, listed *mvccpb.KeyValue) bool {
+	hasSameRevisions := known.GetModRevision() == listed.ModRevision && known.GetCreateRevision() == listed.CreateRevision
+	hasSameMetadata := hasSameRevisions && known.GetVersion() == listed.Version && known.GetLease() == listed.Lease
+
+	return hasSameMetadata && bytes.Equal(known.GetValue(), listed.Value)
 }

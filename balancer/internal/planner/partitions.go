@@ -53,8 +53,8 @@ func (p *planner) updatePartitions(ctx context.Context, changes []groups.Change)
 	return true, nil
 }
 
-// prune removes the partitions from the group's list that no member lists anymore. Otherwise the list of a service whose
-// partitions come and go would fill up, and so would each member's record of what it lacks.
+// prune removes the partitions from the group's list that no member lists anymore. Otherwise the list of a service
+// whose partitions come and go would fill up, and so would each member's record of what it lacks.
 //
 // That loses nothing: checkpoints stay, and a member whose source lists a partition again adds it back.
 func (p *planner) prune(ctx context.Context) error {

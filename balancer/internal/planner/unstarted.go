@@ -15,7 +15,8 @@ import (
 // ownershipsTimeout is how long a plan waits to learn which partitions are running.
 const ownershipsTimeout = 2 * time.Second
 
-// spareRunning returns an assignment that is as balanced as w by count, and stops as few running partitions as possible.
+// spareRunning returns an assignment that is as balanced as w by count, and stops as few running partitions as
+// possible.
 //
 // Suppose that a pod is evicted, and its partitions are assigned to the other members. If its replacement joins while
 // it still drains, those members have too many. They should give up the partitions that they are still waiting for, but

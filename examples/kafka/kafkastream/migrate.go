@@ -72,8 +72,8 @@ func (s *Stream) ImportOffsets(ctx context.Context, etcd *clientv3.Client, ignor
 	})
 }
 
-// epochInLog returns the leader epoch that the record at a position has now. It returns the position's own if that is -1,
-// or unknown to the broker.
+// epochInLog returns the leader epoch that the record at a position has now. It returns the position's own if that is
+// -1, or unknown to the broker.
 func (s *Stream) epochInLog(ctx context.Context, partition int32, at tenure.Position) (int32, error) {
 	for epoch := epochOf(at); epoch >= 0; epoch++ {
 		var request kadm.OffsetForLeaderEpochRequest

@@ -140,8 +140,9 @@ func (s signature) check(command *cobra.Command, args []string) error {
 // completeLimit is how long completion waits for etcd.
 const completeLimit = 3 * time.Second
 
-// completable matches the names that completion offers. They come from etcd, and a shell may expand them, or insert them
-// without quotes. So they have no shell syntax except that of Event Hubs' "$Default", and cannot be taken for a flag.
+// completable matches the names that completion offers. They come from etcd, and a shell may expand them, or insert
+// them without quotes. So they have no shell syntax except that of Event Hubs' "$Default", and cannot be taken for a
+// flag.
 var completable = regexp.MustCompile(`^[\pL\pN_@%+,./][\pL\pM\pN_@%+=:,./-]*(?:/\$(?i:default))?$`)
 
 // complete returns the possible values of a command's next argument. There are none if etcd does not respond.

@@ -201,8 +201,8 @@ func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err err
 
 // pause waits for a duration, and reports whether ctx is still not canceled.
 //
-// In an idle process, Go's timers take at least a millisecond. Partitions write in turn, so if events arrived for ten of
-// them together, the last could wait for 10 ms. The shortest pauses therefore block the thread, unless the write was
+// In an idle process, Go's timers take at least a millisecond. Partitions write in turn, so if events arrived for ten
+// of them together, the last could wait for 10 ms. The shortest pauses therefore block the thread, unless the write was
 // large: with a backlog, other partitions need the thread to encode their events.
 func (o *output) pause(ctx context.Context, d time.Duration) bool {
 	const smallWrite = 4 << 10

@@ -201,7 +201,9 @@ func (c *Container) Write(ctx context.Context, spelling tenure.Group, all []tenu
 // checkBlobNames returns an error unless each name is one segment of a blob's path. The names come from etcd, and could
 // otherwise make an export overwrite the blobs of another group.
 func checkBlobNames(group tenure.Group, all []tenure.Checkpoint) error {
-	names := []string{group.Namespace, group.Stream, group.Name}
+	names := make([]string, 0, 3+len(all))
+	names = append(names, group.Namespace, group.Stream, group.Name)
+
 	for _, checkpoint := range all {
 		names = append(names, checkpoint.PartitionID)
 	}

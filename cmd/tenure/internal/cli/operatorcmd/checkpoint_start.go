@@ -46,8 +46,8 @@ func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to c
 	return withAnyGroup(ctx, a, name, func(s *groupScope) error { return s.startIfNew(f, to) })
 }
 
-// startIfNew waits for its turn at the hub, which allows five links to a partition, and 50 queries a second. If six pods
-// run the command, one is refused before any of the others has started the group.
+// startIfNew waits for its turn at the hub, which allows five links to a partition, and 50 queries a second. If six
+// pods run the command, one is refused before any of the others has started the group.
 func (s *groupScope) startIfNew(f resetFlags, to consume.Target) error {
 	deadline := time.Now().Add(quotaWait)
 	backoff := retry.NewBackoff(time.Second, 4*time.Second)
