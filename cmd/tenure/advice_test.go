@@ -361,11 +361,11 @@ func recordCases() map[string]func(*situation) {
 			s.put("control/partitions", `{"partitions":["0","1"]}`)
 			s.put("member/a", `{"owner_id":"a","lacks":["1"]}`)
 			s.put("member/b", `{"owner_id":"b"}`)
-			advised := s.output(showGroup)
+			require.Contains(s.t, s.output(showGroup), "Start all members with the same partitions")
 
-			// As the advice says, b restarts with the same partitions as a.
+			// As the advice says, b restarts with the same partitions as a. No planner runs here to shorten the list.
 			s.put("member/b", `{"owner_id":"b","lacks":["1"]}`)
-			s.followIn(advised, "tenure partition remove")
+			s.follow(showGroup, "tenure partition remove")
 			s.cured(showGroup, "partition 1")
 		},
 		"finished partition of a stream": func(s *situation) {
