@@ -15,7 +15,6 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
-	"github.com/tenure-go/tenure/internal/driver"
 )
 
 const (
@@ -187,33 +186,20 @@ func (o *output) adaptSize(wasUnread bool) {
 // canceled first. It fails if the reader has closed the pipe, because the reader may not have handled what it read.
 func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err error) {
 	// A fast reader takes microseconds, so the first polls are more frequent.
-	for poll := readInterval / 16; ; poll = min(poll+poll/4, readInterval) {
+	poll := readInterval / 16
+
+	for {
 		isRead, err = o.isRead(end)
 		if isRead || err != nil {
 			return isRead, err
 		}
 
-		if !o.pause(ctx, poll) {
+		if !background.Pause(ctx, poll) {
 			return false, nil
 		}
+
+		poll = min(poll+poll/4, readInterval)
 	}
-}
-
-// pause waits for a duration, and reports whether ctx is still not canceled.
-//
-// In an idle process, Go's timers take at least a millisecond. Partitions write in turn, so if events arrived for ten
-// of them together, the last could wait for 10 ms. The shortest pauses therefore block the thread, unless the write was
-// large: with a backlog, other partitions need the thread to encode their events.
-func (o *output) pause(ctx context.Context, d time.Duration) bool {
-	const smallWrite = 4 << 10
-	if d > readInterval/8 || o.unread() > smallWrite {
-		return background.Pause(ctx, d)
-	}
-
-	// If a signal interrupts the call, the next poll only comes earlier.
-	_, _ = unix.Select(0, nil, nil, nil, new(unix.NsecToTimeval(d.Nanoseconds())))
-
-	return !driver.IsCanceled(ctx)
 }
 
 // isRead reports whether the pipe's reader has read the output up to byte offset end. If the output is not a pipe, or
