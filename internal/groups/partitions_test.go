@@ -149,8 +149,9 @@ func TestAddPartitions_PreservesCorruptList(t *testing.T) {
 func TestOtherPartitions_OmitsKnownOnes(t *testing.T) {
 	found := &mvccpb.KeyValue{Value: EncodePartitions([]string{"a", "b", "c"})}
 
-	others, err := otherPartitions(found, []string{"b", "d", "e"})
+	others, omitsKnown, err := otherPartitions(found, []string{"b", "d", "e"})
 	require.NoError(t, err)
+	require.True(t, omitsKnown)
 	require.Equal(t, []string{"a", "c"}, others)
 }
 
@@ -163,7 +164,7 @@ func TestOtherPartitions_DoesNotDecodeKnownList(t *testing.T) {
 
 	found := &mvccpb.KeyValue{Value: EncodePartitions(known)}
 	allocations := testing.AllocsPerRun(10, func() {
-		others, err := otherPartitions(found, known)
+		others, _, err := otherPartitions(found, known)
 		require.NoError(t, err)
 		require.Empty(t, others)
 	})
