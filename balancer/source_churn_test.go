@@ -70,6 +70,28 @@ func TestPrune_WaitsForDrain(t *testing.T) {
 	})
 }
 
+// Only one member lists a partition, and that member restarts.
+func TestPrune_NewcomerAddsPartitionBeforeFirstAssignment(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		f.make("a", Fixed("0"), idleHandler, longRebalanceDelay).run()
+		b := f.start("b", idleHandler, longRebalanceDelay)
+		f.awaitBalanced(2)
+
+		// The partition leaves the list with its member.
+		b.leave()
+		f.awaitList("0")
+
+		// The successor adds it again, and logs that. It does not wait for the rebalance delay.
+		logged, logs := captureLog(zap.InfoLevel)
+		restarted := time.Now()
+		f.start("c", idleHandler, longRebalanceDelay, logged)
+		f.awaitOwned("c", 1)
+
+		require.Less(t, time.Since(restarted), 5*time.Second)
+		require.Equal(t, 1, logs.FilterMessageSnippet("adding partitions to the group").Len())
+	})
+}
+
 // oversizedList returns a list that etcd refuses by default.
 func oversizedList() []string {
 	ids := make([]string, 2000)
