@@ -27,7 +27,8 @@ import (
 //
 // A directory does not call the [Source]. It learns of a new partition only after a member has refreshed its source,
 // which takes up to [Options].SourceInterval. Until then, Do fails with [ErrUnknownPartition]. It does so again
-// shortly after a partition that no source lists anymore has been drained.
+// after a partition that no source lists anymore has been drained. If the only member that lists it has left, Do still
+// waits for an owner during the first minute.
 //
 // A directory usually sees a claim within milliseconds. While etcd is unreachable, it serves its last known state. If
 // its watch stalls without an error, or etcd is restored from a snapshot, it catches up about 3 s after Do starts

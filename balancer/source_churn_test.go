@@ -71,14 +71,80 @@ func TestPrune_WaitsForDrain(t *testing.T) {
 }
 
 // Only one member lists a partition, and that member restarts.
+func TestPrune_SparesPartitionOfRestartingMember(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		f.make("a", Fixed("0"), idleHandler).run()
+		b := f.start("b", idleHandler)
+		f.awaitBalanced(2)
+
+		directory, err := OpenDirectory(t.Context(), f.client, f.group, nil)
+		require.NoError(t, err)
+		defer directory.Close()
+
+		// A request that is sent in the meantime waits for the successor.
+		b.leave()
+		<-time.After(20 * time.Second)
+
+		sent := make(chan error, 1)
+		go func() { sent <- directory.Do(t.Context(), "1", func(context.Context, Owner) error { return nil }) }()
+
+		<-time.After(20 * time.Second)
+		f.start("c", idleHandler, func(o *Options) { o.Address = "c:8080" })
+		require.NoError(t, receive(t, sent, "the request is sent"))
+	})
+}
+
+// Only one member lists a partition, and that member loses its lease.
+func TestPrune_StopsNoHandlerOfReturningMember(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		f.make("b", Fixed("0"), idleHandler).run()
+		f.awaitOwned("b", 1)
+
+		starts := make(chan string, 10)
+		_, link := f.startOnOwnLink(func(ctx context.Context, p *Partition) error {
+			starts <- p.ID()
+			return idleHandler(ctx, p)
+		})
+		receive(t, starts, "the handler starts")
+
+		link.Refuse()
+		<-time.After(10 * ttl)
+		link.Heal()
+		<-time.After(10 * ttl)
+
+		require.Len(t, starts, 1, "the handler starts only once after the outage")
+	})
+}
+
+// Each run is shorter than the wait for a member that may return, and has other partitions.
+func TestPrune_BoundsListOfShortRuns(t *testing.T) {
+	simulate(t, 0, func(t *testing.T, f *fleet) {
+		const perRun = 600
+
+		for all := range slices.Chunk(numbered(3*perRun), perRun) {
+			f.ids = slices.Sorted(slices.Values(all))
+			m := f.make("a", Fixed(f.ids...), idleHandler)
+			m.run()
+			m.awaitPhase(handling, f.ids...)
+
+			<-time.After(5 * time.Second)
+			m.leave()
+		}
+
+		require.Len(t, f.awaitOwned("a", 0).Controls.Partitions, perRun)
+	})
+}
+
+// Only one member lists a partition, and that member is replaced after a long time.
 func TestPrune_NewcomerAddsPartitionBeforeFirstAssignment(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
 		f.make("a", Fixed("0"), idleHandler, longRebalanceDelay).run()
 		b := f.start("b", idleHandler, longRebalanceDelay)
 		f.awaitBalanced(2)
 
-		// The partition leaves the list with its member.
+		// The partition leaves the list a minute after its member.
 		b.leave()
+		<-time.After(time.Minute)
 		f.awaitList("0")
 
 		// The successor adds it again, and logs that. It does not wait for the rebalance delay.
@@ -125,6 +191,32 @@ func TestSource_OversizedListStopsNoPartition(t *testing.T) {
 		f.ids = numbered(4)
 		stream.set(f.ids)
 		f.awaitBalanced(2)
+	})
+}
+
+// An assignment also names the partitions that are new, so it can be too large although the list is not.
+func TestSource_OversizedAssignmentStopsNoPartition(t *testing.T) {
+	runReal(t, 0, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+
+		// The only member runs a list that is nearly full.
+		long := oversizedList()
+		logged, logs := captureLog(zap.ErrorLevel)
+		stream := newChangingSource(long[:1650])
+		f.make("a", stream.list, idleHandler, listEvery(time.Second), logged).run()
+		before := f.awaitOwned("a", 1650)
+
+		stream.set(long[:1720])
+		require.Eventually(t, func() bool { return logs.FilterMessageSnippet("get no new owners").Len() > 0 },
+			testTimeout, 10*time.Millisecond)
+
+		// Once the assignment fits, only the new partitions are claimed.
+		stream.set(long[:1652])
+		after := f.awaitOwned("a", 1652)
+
+		for id, ownership := range before.Ownerships {
+			require.Equal(t, ownership.ETag, after.Ownerships[id].ETag)
+		}
 	})
 }
 

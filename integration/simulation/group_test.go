@@ -43,6 +43,8 @@ type group struct {
 	// is the first one.
 	lostFirstPlan bool
 
+	membersChangedAt time.Duration // when a member's record was last created or deleted
+
 	revision   int64         // of the change that is being checked
 	electedAt  time.Duration // the planner
 	writtenAt  time.Duration
@@ -198,6 +200,7 @@ func (g *group) load(kvs []*mvccpb.KeyValue) {
 	}
 
 	g.lostFirstPlan = len(g.assigned) == 0
+	g.membersChangedAt = g.w.now()
 
 	for _, m := range g.members {
 		m.laterLists = append(m.laterLists, g.records["control/partitions"])
@@ -325,6 +328,9 @@ func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
 	switch after := string(kv.Value); {
 	case kind == "member":
 		g.memberChanged(name, after)
+		if kv.Version <= 1 {
+			g.membersChangedAt = g.w.now()
+		}
 	case kind == "assignment":
 		g.assignmentChanged(name, decode[groups.Assignment](after).Partitions)
 	case kind == "ownership":

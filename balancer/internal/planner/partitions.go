@@ -58,13 +58,17 @@ func (p *planner) updatePartitions(ctx context.Context, changes []groups.Change)
 //
 // That loses nothing: checkpoints stay, and a member whose source lists a partition again adds it back.
 func (p *planner) prune(ctx context.Context) error {
-	// A job keeps its parts. And while a departed partition drains, each attempt lists the ownerships in vain.
-	if p.config.Finite || time.Since(p.prunedAt) < planEvery {
+	// A job keeps its parts.
+	if p.config.Finite {
 		return nil
 	}
 
-	departed := p.departed()
-	if len(departed) == 0 {
+	lacked := groups.LackedByAll(p.view.Members)
+	p.orphans.follow(lacked, p.changedAt)
+
+	// While a departed partition drains, each attempt lists the ownerships in vain.
+	departed := p.departed(lacked)
+	if len(departed) == 0 || time.Since(p.prunedAt) < planEvery {
 		return nil
 	}
 
@@ -83,10 +87,9 @@ func (p *planner) prune(ctx context.Context) error {
 	return err
 }
 
-// departed returns the partitions of the group's list that no member lists or is assigned, in byte order. It spares
-// those with a pause or a pin, so that the operator still sees them.
-func (p *planner) departed() []string {
-	lacked := groups.LackedByAll(p.view.Members)
+// departed returns those of the lacked partitions that can leave the group's list, in byte order. It spares those with a
+// pause or a pin, so that the operator still sees them.
+func (p *planner) departed(lacked []string) []string {
 	if len(lacked) == 0 {
 		return nil
 	}
@@ -101,13 +104,46 @@ func (p *planner) departed() []string {
 
 	controls := &p.view.Controls
 
-	return slices.DeleteFunc(lacked, func(id string) bool {
+	return slices.DeleteFunc(slices.Clone(lacked), func(id string) bool {
 		_, isListed := slices.BinarySearch(controls.Partitions, id)
 		_, isPaused := controls.Paused[id]
 		_, isPinned := controls.Pinned[id]
 
-		return !isListed || assigned[id] || isPaused || isPinned
+		return !isListed || assigned[id] || isPaused || isPinned || p.orphans.has(id)
 	})
+}
+
+// orphans are the partitions that no member listed when a member last joined or left. They stay in the list for a while.
+//
+// Suppose that only Bob lists partition 7, and he restarts or loses his lease. If 7 left the list meanwhile, directories
+// would fail its requests, and all members would have to compare their lists twice.
+type orphans struct {
+	ids   []string  // in byte order
+	since time.Time // when the members changed
+}
+
+const (
+	orphanWait = time.Minute
+
+	// maxOrphans bounds the list of a group whose members never stay for orphanWait.
+	maxOrphans = 1000
+)
+
+// follow accounts for the partitions that all members lack. changedAt is when a member last joined or left.
+func (o *orphans) follow(lacked []string, changedAt time.Time) {
+	if changedAt.After(o.since) {
+		o.ids = lacked
+		o.since = changedAt
+	}
+
+	if len(o.ids) > maxOrphans || time.Since(o.since) > orphanWait {
+		o.ids = nil
+	}
+}
+
+func (o *orphans) has(id string) bool {
+	_, found := slices.BinarySearch(o.ids, id)
+	return found
 }
 
 // recordFinished updates the unfinished partitions. A job causes a round for each of its parts. If each round visited
