@@ -77,13 +77,14 @@ func (m *monitor) check(ctx context.Context, wasLost bool) (isLost bool) {
 		m.conn.Client.ActiveConnection().WaitForStateChange(ctx, connectivity.Ready)
 	})()
 
-	isUnreachable := wasLost || m.probeFailed
-	if isUnreachable {
+	// The probe comes first. If only the client's endpoint is gone, waiting for a token from there would delay the switch
+	// to the other nodes.
+	if m.probeFailed {
 		m.renewToken(round)
 	}
 
 	// The nodes are listed only if nothing else calls for a probe. Without a connection, that would just time out.
-	mustProbe := isUnreachable || time.Since(m.probedAt) > endpointInterval
+	mustProbe := wasLost || m.probeFailed || time.Since(m.probedAt) > endpointInterval
 	if mustProbe || m.listNodes(round) || m.awaitsRepair() {
 		m.chooseEndpoints(ctx)
 	}

@@ -1,11 +1,16 @@
 package connect
 
 import (
+	"context"
+	"crypto/tls"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
@@ -113,4 +118,47 @@ func TestAwaitsRepair_UntilStrayNodeHasReturned(t *testing.T) {
 
 	m.nodeAt["a"] = 12
 	require.False(t, m.awaitsRepair())
+}
+
+// The client's endpoint may be gone without refusing connections. If the monitor waited there for a token before it
+// looked for other nodes, a short lease would run out.
+func TestCheck_ProbesBeforeItRenewsToken(t *testing.T) {
+	t.Parallel()
+
+	// The client notes the streams that it opens, each of which needs a token.
+	var streams atomic.Int32
+	countStreams := grpc.WithChainStreamInterceptor(func(
+		ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+		options ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		streams.Add(1)
+		return open(ctx, desc, conn, method, options...)
+	})
+
+	endpoints := []string{"http://" + etcdtest.FreeAddress(t)}
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: endpoints, DialOptions: []grpc.DialOption{countStreams}, Logger: zap.NewNop(),
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+
+	conn := &Connection{
+		Client: client, settings: Settings{Endpoints: endpoints, User: "shop"}, log: zap.NewNop(),
+		tls: func() *tls.Config { return nil },
+	}
+	conn.pin.set(client.ActiveConnection(), &pb.ResponseHeader{ClusterId: 1})
+	m := &monitor{conn: conn}
+
+	// The round ends immediately, but shows what it would have waited for.
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	m.check(canceled, true)
+	require.NotZero(t, m.probedAt)
+	require.Zero(t, streams.Load())
+
+	// If no node has responded to the probe, a restored cluster may be waiting for a new token.
+	m.probeFailed = true
+	m.check(canceled, true)
+	require.EqualValues(t, 1, streams.Load())
 }
