@@ -45,7 +45,8 @@ func (t *trust) err() error {
 // followTrust tells the loop when each period of trust begins and ends, until ctx is canceled or the keeper is closed.
 // It returns the reason.
 func followTrust(ctx context.Context, e *env, to *loop) error {
-	for {
+	// If closing the keeper has timed out, a term may outlast ctx, and Term would return it again.
+	for ctx.Err() == nil {
 		term, err := e.records.Session.Keeper.Term(ctx)
 		if err != nil {
 			return fmt.Errorf("waiting for a lease: %w", err)
@@ -58,6 +59,8 @@ func followTrust(ctx context.Context, e *env, to *loop) error {
 
 		followTerm(ctx, term, to)
 	}
+
+	return context.Cause(ctx)
 }
 
 // followTerm reports the periods of trust within one term.

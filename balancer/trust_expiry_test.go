@@ -172,3 +172,20 @@ func TestTrust_HandlerThatHangsAfterwardsLosesPartition(t *testing.T) {
 		f.requireWithin(healed, f.ttl)
 	})
 }
+
+// If closing the keeper times out, its term outlasts the member. Run would hang if the member kept following that term.
+func TestFollowTrust_EndsBeforeTerm(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		m := f.start("a", idleHandler)
+		f.awaitBalanced(1)
+
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+
+		rc := m.reconciler.Load()
+		result := make(chan error, 1)
+		go func() { result <- followTrust(ended, rc.env, rc.loop) }()
+
+		require.ErrorIs(t, receive(t, result, "followTrust returns"), context.Canceled)
+	})
+}
