@@ -39,6 +39,9 @@ type etcd interface {
 
 	revoke(ctx context.Context, id clientv3.LeaseID) error
 
+	// revokeWithCopies is revoke, but copies a late request.
+	revokeWithCopies(ctx context.Context, id clientv3.LeaseID) error
+
 	// grantWithCopies is grant, but copies a late request. The leases of the other copies expire.
 	grantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error)
 
@@ -140,6 +143,16 @@ func (r *requests) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.Lea
 
 func (r *requests) revoke(ctx context.Context, id clientv3.LeaseID) error {
 	_, err := r.leases.LeaseRevoke(clientv3.WithRequireLeader(ctx), &pb.LeaseRevokeRequest{ID: int64(id)})
+	return r.failure(ctx, err)
+}
+
+// revokeWithCopies sends its copies halfway through the shortest attempt, or later if etcd is slow.
+func (r *requests) revokeWithCopies(ctx context.Context, id clientv3.LeaseID) error {
+	awaitCopies := func(ctx context.Context) error { return r.hedging.awaitCopies(ctx, minAttemptTimeout/2) }
+	_, _, err := etcdrpc.Hedge(ctx, awaitCopies, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
+		return r.leases.LeaseRevoke(clientv3.WithRequireLeader(ctx), &pb.LeaseRevokeRequest{ID: int64(id)})
+	})
+
 	return r.failure(ctx, err)
 }
 

@@ -400,6 +400,10 @@ func (f *fakeEtcd) revoke(ctx context.Context, id clientv3.LeaseID) error {
 	return err
 }
 
+func (f *fakeEtcd) revokeWithCopies(ctx context.Context, id clientv3.LeaseID) error {
+	return f.revoke(ctx, id)
+}
+
 func (f *fakeEtcd) grantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
 	granted, err := f.grant(ctx, ttl)
 	return clientv3.LeaseID(granted.GetID()), err

@@ -157,9 +157,16 @@ func (k *Keeper) revokeEach(ctx context.Context, ids []clientv3.LeaseID, latency
 func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID, latency time.Duration) error {
 	wait := retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff)
 
+	// After a signal, Close has time for only two attempts. If both went to a hung node, the successor would wait for the
+	// TTL. Other revocations can wait, and copies would burden an etcd that is recovering.
+	send := k.etcd.revoke
+	if k.isClosed() {
+		send = k.etcd.revokeWithCopies
+	}
+
 	return persistWithLatency(ctx, latency, wait, func(ctx context.Context) error {
 		// A lease that is gone counts as revoked: it has expired, or the response to an earlier attempt was lost.
-		err := k.etcd.revoke(ctx, id)
+		err := send(ctx, id)
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
 			return err
 		}
@@ -168,6 +175,14 @@ func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID, latency time.D
 		k.removeLease(id)
 		return nil
 	}, etcdrpc.IsTransient)
+}
+
+// isClosed reports whether the keeper's last term has ended.
+func (k *Keeper) isClosed() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	return k.state == keeperClosed
 }
 
 // removeLease removes a lease that no longer exists from the keeper's lists.

@@ -89,7 +89,7 @@ func (r *renewer) ensureHoldover(ctx context.Context, sending *sync.WaitGroup) {
 			// holdover, so it stays.
 			h.isLost.Store(true)
 		default:
-			// The earlier holdover stays, because it still protects against the leaders before its own.
+			// The earlier holdover is left to expire. Until then, it still protects against the leaders before its own.
 			h.isLost.Store(true)
 			_ = r.k.revokeEach(ctx, r.k.holdoversWhere(func(other *holdover) bool { return other == h }), maxAttemptTimeout)
 		}

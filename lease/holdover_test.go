@@ -277,3 +277,30 @@ func TestHoldover_IsRevokedConcurrentlyOnSlowEtcd(t *testing.T) {
 		require.False(t, etcd.hasLease(term))
 	})
 }
+
+// Close has little time after a signal. If a lease stayed, the successor would wait for its TTL.
+func TestHoldover_IsRevokedDespiteHungNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := etcdsim.New(t, 1)
+		unlucky := &unluckyClient{nodes: 3}
+		client, _ := etcd.Client(unlucky.intercept)
+
+		keeper, err := NewKeeper(t.Context(), client, &Options{TTL: 10 * time.Second, Clock: testkit.Clock()})
+		require.NoError(t, err)
+
+		term := awaitTerm(t, keeper)
+		term.UseHoldover(putTestKey)
+		etcd.MoveLeader(0)
+		elapse(term.TTL())
+		require.NotZero(t, etcd.LeaseOf(testKey))
+
+		// From now on, each request goes to the hung node first.
+		unlucky.hung.Store(1)
+		signaled, cancel := context.WithCancel(t.Context())
+		cancel()
+
+		require.NoError(t, keeper.Close(signaled))
+		require.Zero(t, etcd.LeaseOf(testKey))
+	})
+}

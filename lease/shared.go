@@ -16,7 +16,8 @@ import (
 
 // maxIdleStreams limits the keepalive streams that a client keeps open between renewals, regardless of the number of
 // leases. etcd, or a proxy in front of it, may limit the gRPC streams per connection, and every request needs one.
-const maxIdleStreams = 4
+// A renewal with a holdover takes two.
+const maxIdleStreams = 8
 
 // shared is the state that the keepers and locks of one etcd client share.
 type shared struct {
