@@ -48,6 +48,11 @@ var (
 	limitNewList     = limit{"changed list", "docs/design.md", "in the moment before the planner has seen a change"}
 	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
 
+	limitThrottled = limit{
+		"throttled Loop", "docs/decisions/0125-bisection-is-tested-with-random-programs.md",
+		"the batch is the unbroken series of `Nack` calls",
+	}
+
 	// What a holdover does not cover.
 	limitOtherOwners  = limit{"other owners", "docs/design.md", "SDK Processors and other programs do not wait"}
 	limitLateHoldover = limit{"late holdover", "docs/design.md", "The holdover can come too late"}
