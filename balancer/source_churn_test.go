@@ -116,22 +116,56 @@ func TestPrune_StopsNoHandlerOfReturningMember(t *testing.T) {
 	})
 }
 
-// Each run is shorter than the wait for a member that may return, and has other partitions.
-func TestPrune_BoundsListOfShortRuns(t *testing.T) {
-	simulate(t, 0, func(t *testing.T, f *fleet) {
-		const perRun = 600
+// Each run is shorter than the wait for a member that may return.
+func TestPrune_HappensAtEndOfShortRun(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, f *fleet) {
+		runBriefly := func(source Source) {
+			a, b := f.make("a", source, idleHandler), f.make("b", source, idleHandler)
+			a.run()
+			b.run()
 
-		for all := range slices.Chunk(numbered(3*perRun), perRun) {
-			f.ids = slices.Sorted(slices.Values(all))
-			m := f.make("a", Fixed(f.ids...), idleHandler)
-			m.run()
-			m.awaitPhase(handling, f.ids...)
-
-			<-time.After(5 * time.Second)
-			m.leave()
+			<-time.After(10 * time.Second)
+			a.end()
+			b.leave()
+			require.NoError(t, a.awaitRunResult())
 		}
 
-		require.Len(t, f.awaitOwned("a", 0).Controls.Partitions, perRun)
+		runBriefly(Fixed(f.ids...))
+		runBriefly(Fixed("0", "1"))
+		f.awaitList("0", "1")
+	})
+}
+
+// A member keeps restarting. That must not start the wait over for a partition that has departed before.
+func TestPrune_OutlastsRestarts(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		f.make("a", Fixed("0"), idleHandler).run()
+		f.awaitOwned("a", 1)
+
+		b := f.start("b", idleHandler)
+		f.awaitBalanced(2)
+
+		for range 4 {
+			b.leave()
+			b = f.make("b", Fixed("0"), idleHandler)
+			b.run()
+			<-time.After(20 * time.Second)
+		}
+
+		require.Equal(t, []string{"0"}, f.mirror.Snapshot().Controls.Partitions)
+	})
+}
+
+// The list must not fill up while the planner waits for members that may return.
+func TestPrune_DoesNotWaitForManyPartitions(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		require.NoError(t, f.observer.AddPartitions(t.Context(), f.group, numbered(1002)))
+
+		began := time.Now()
+		f.start("a", idleHandler)
+		f.awaitList("0")
+
+		require.Less(t, time.Since(began), 10*time.Second)
 	})
 }
 

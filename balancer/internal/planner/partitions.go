@@ -66,6 +66,11 @@ func (p *planner) prune(ctx context.Context) error {
 	lacked := groups.LackedByAll(p.view.Members)
 	p.orphans.follow(lacked, p.changedAt)
 
+	// Each planner starts the wait over, so a group whose runs are short would never remove an orphan.
+	if p.isStopping() {
+		p.orphans.since = nil
+	}
+
 	// While a departed partition drains, each attempt lists the ownerships in vain.
 	departed := p.departed(lacked)
 	if len(departed) == 0 || time.Since(p.prunedAt) < planEvery {
@@ -109,41 +114,58 @@ func (p *planner) departed(lacked []string) []string {
 		_, isPaused := controls.Paused[id]
 		_, isPinned := controls.Pinned[id]
 
-		return !isListed || assigned[id] || isPaused || isPinned || p.orphans.has(id)
+		return !isListed || assigned[id] || isPaused || isPinned || p.orphans.awaits(id)
 	})
 }
 
-// orphans are the partitions that no member listed when a member last joined or left. They stay in the list for a while.
+// orphans are the partitions that no member listed when a member joined or left. Each stays in the list for orphanWait.
 //
 // Suppose that only Bob lists partition 7, and he restarts or loses his lease. If 7 left the list meanwhile, directories
 // would fail its requests, and all members would have to compare their lists twice.
 type orphans struct {
-	ids   []string  // in byte order
-	since time.Time // when the members changed
+	since     map[string]time.Time // by partition
+	changedAt time.Time            // the latest join or leave that is accounted for
 }
 
 const (
 	orphanWait = time.Minute
 
-	// maxOrphans bounds the list of a group whose members never stay for orphanWait.
+	// maxOrphans bounds the list of a group whose planners never stay for orphanWait.
 	maxOrphans = 1000
 )
 
 // follow accounts for the partitions that all members lack. changedAt is when a member last joined or left.
 func (o *orphans) follow(lacked []string, changedAt time.Time) {
-	if changedAt.After(o.since) {
-		o.ids = lacked
-		o.since = changedAt
+	isNew := changedAt.After(o.changedAt) && len(lacked) <= maxOrphans
+	o.changedAt = changedAt
+
+	next := make(map[string]time.Time)
+	for _, id := range lacked {
+		if since, isKnown := o.since[id]; isKnown {
+			next[id] = since
+		} else if isNew {
+			next[id] = changedAt
+		}
 	}
 
-	if len(o.ids) > maxOrphans || time.Since(o.since) > orphanWait {
-		o.ids = nil
-	}
+	o.since = next
 }
 
-func (o *orphans) has(id string) bool {
-	_, found := slices.BinarySearch(o.ids, id)
-	return found
+// awaits reports whether a member that lists the partition may still return.
+func (o *orphans) awaits(id string) bool {
+	since, isOrphan := o.since[id]
+	return isOrphan && time.Since(since) < orphanWait
+}
+
+// isStopping reports whether all members are leaving.
+func (p *planner) isStopping() bool {
+	for _, m := range p.view.Members {
+		if !m.Leaving {
+			return false
+		}
+	}
+
+	return true
 }
 
 // recordFinished updates the unfinished partitions. A job causes a round for each of its parts. If each round visited

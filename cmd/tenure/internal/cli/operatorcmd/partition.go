@@ -131,7 +131,8 @@ func (v *view) partition(args []string) error {
 }
 
 const removeHelp = `Remove partitions that no longer exist in the stream from the group's partition list. Running
-members do that themselves, except for the parts of a job, and partitions that are paused or pinned.
+members do that themselves within a minute, except for the parts of a job, and partitions that are
+paused or pinned.
 
 First change the members' source (--partitions for "tenure run"), or stop all processes of a job.
 The command refuses partitions that a running member lists, because it would add them back, and
