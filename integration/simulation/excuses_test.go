@@ -40,6 +40,7 @@ var (
 	limitLoopRepeats = limit{"Loop repeats", "consumer/loop.go", "events from the oldest one that was not acknowledged"}
 	limitLoopDelay   = limit{"delay of a Loop", "consumer/loop.go", "A move ends either wait"}
 	limitSuspect     = limit{"Loop after a Nack", "docs/go/loop.md", "acknowledged, it gets 50 to 99"}
+	limitThrottled   = limit{"throttled Loop", "docs/limits.md", "halved only as far as its events are adjacent"}
 	limitCount       = limit{"CheckpointCount", "consumer/options.go", "may process beyond its stored checkpoint"}
 	limitTakenBack   = limit{"taken back", "docs/limits.md", "changes or takes back a `--reapply`"}
 	limitLedgerWait  = limit{"ledger's wait", "internal/driver/ledger.go", "allows a call the sum of both"}
@@ -47,11 +48,6 @@ var (
 	limitLastBounds  = limit{"bounds at the end", "INTERNALS.md", "for those that have passed it, for up to 30 s"}
 	limitNewList     = limit{"changed list", "docs/design.md", "in the moment before the planner has seen a change"}
 	limitRollout     = limit{"stuck rollout", "consumer/consumer.go", "that can process nothing stops its rollout"}
-
-	limitThrottled = limit{
-		"throttled Loop", "docs/decisions/0125-bisection-is-tested-with-random-programs.md",
-		"the batch is the unbroken series of `Nack` calls",
-	}
 
 	// What a holdover does not cover.
 	limitOtherOwners  = limit{"other owners", "docs/design.md", "SDK Processors and other programs do not wait"}
