@@ -92,8 +92,8 @@ func (p *planner) prune(ctx context.Context) error {
 	return err
 }
 
-// departed returns those of the lacked partitions that can leave the group's list, in byte order. It spares those with a
-// pause or a pin, so that the operator still sees them.
+// departed returns those of the lacked partitions that can leave the group's list, in byte order. It spares those with
+// a pause or a pin, so that the operator still sees them.
 func (p *planner) departed(lacked []string) []string {
 	if len(lacked) == 0 {
 		return nil
@@ -120,8 +120,8 @@ func (p *planner) departed(lacked []string) []string {
 
 // orphans are the partitions that no member listed when a member joined or left. Each stays in the list for orphanWait.
 //
-// Suppose that only Bob lists partition 7, and he restarts or loses his lease. If 7 left the list meanwhile, directories
-// would fail its requests, and all members would have to compare their lists twice.
+// Suppose that only Bob lists partition 7, and he restarts or loses his lease. If 7 left the list meanwhile,
+// directories would fail its requests, and all members would have to compare their lists twice.
 type orphans struct {
 	since     map[string]time.Time // by partition
 	changedAt time.Time            // the latest join or leave that is accounted for
