@@ -91,8 +91,8 @@ func judgeCompaction(f cluster.Forecast) inspect.Finding {
 		finding.Do = []advice.Advice{
 			advice.Text("etcd does not report whether auto-compaction is on, so check its flags."),
 			advice.Text("If it is off, which is the default, start etcd with " + flags + ". " + atQuota),
-			advice.Text("If it is on, as in the development etcd, this warning ends within two retention periods of " +
-				"the first write."),
+			advice.Text("If it is on, as in the development etcd and in Tenure's manifest for Kubernetes, this " +
+				"warning ends within two retention periods of the first write."),
 		}
 	default:
 		finding.What = "etcd has not compacted the writes of about " + roughly(f.HistorySeconds)

@@ -19,7 +19,7 @@ func TestJudgeCompaction_DoesNotAssumeFlagsOfNewEtcd(t *testing.T) {
 
 	require.Equal(t, inspect.Warning, found.Severity)
 	require.Contains(t, found.Do[0].Text, "etcd does not report whether auto-compaction is on")
-	require.Contains(t, fmt.Sprint(found.Do), "If it is on, as in the development etcd, this warning ends within two")
+	require.Contains(t, fmt.Sprint(found.Do), "manifest for Kubernetes, this warning ends within two retention periods")
 }
 
 // An etcd has kept the writes of a day, and has room for another day. That is a problem, with the flags that fix it.
