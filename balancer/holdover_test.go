@@ -22,7 +22,11 @@ import (
 
 func TestHoldover_KeepsHandlersApart(t *testing.T) { holdovertest.RunFaults(t, memberWithGrace(0)) }
 
-func TestHoldover_CostsMembersLittle(t *testing.T) { holdovertest.RunCosts(t, memberWithGrace(0)) }
+func TestHoldover_CostsMembersLittle(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+
+	holdovertest.RunCosts(t, memberWithGrace(0))
+}
 
 // A member with a grace deletes its record before it drains, and its grace may be revoked with its lease.
 func TestHoldover_KeepsHandlersApartWithGrace(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -203,6 +204,8 @@ func oversizedList() []string {
 }
 
 func TestSource_OversizedListStopsNoPartition(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+
 	runReal(t, 2, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 
@@ -230,6 +233,8 @@ func TestSource_OversizedListStopsNoPartition(t *testing.T) {
 
 // An assignment also names the partitions that are new, so it can be too large although the list is not.
 func TestSource_OversizedAssignmentStopsNoPartition(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+
 	runReal(t, 0, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 

@@ -33,6 +33,7 @@ func TestLoopShapes_FindBadEventOrFinish(t *testing.T) {
 // Both programs send five batches to a rate limit, and take 4 to 8 minutes. The first has a small window, and would
 // take half an hour if that were bisected. The second has a large one, and would take hours if it were not.
 func TestLoopShapes_OnlyLargeWindowsAreBisectedAtRateLimit(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	for _, seed := range []int{105, 132} {

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
@@ -114,6 +115,7 @@ func TestHoldover_OfDeadHolderIsRevoked(t *testing.T) {
 
 // etcd's own mutex takes a holdover for another waiter. That must not keep it from its turn.
 func TestHoldover_DoesNotBlockEtcdMutex(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for real leases.
 	t.Parallel()
 
 	cluster := etcdtest.Start(t)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -106,6 +107,7 @@ func TestPartitionRemove_IsAdvisedForPausedPartition(t *testing.T) {
 }
 
 func TestDoctor_WarnsOfLongList(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	s := see(t)
 

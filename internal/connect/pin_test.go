@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/grpc"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/connect"
@@ -112,6 +113,7 @@ func TestPin_RefusesResponsesOfAnotherCluster(t *testing.T) {
 }
 
 func TestPin_KeepsEventsOfAnotherClusterFromWatch(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 
 	connected, ours, proxy := openThroughProxy(t)
@@ -149,6 +151,7 @@ func breakStream(t *testing.T, connected *connect.Connection, fault func()) {
 
 // The successor's Raft index is below that of the client's token, so it lets requests with that token time out.
 func TestPin_FollowsSuccessorThatHoldsRequestsWithOldToken(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 
 	ours, successor := etcdtest.Start(t, advertise(etcdtest.FreeAddress(t))), etcdtest.Start(t)
@@ -177,6 +180,7 @@ func TestPin_FollowsSuccessorThatHoldsRequestsWithOldToken(t *testing.T) {
 
 // Each authentication costs etcd 70 ms of CPU time, and a process may wait for hours.
 func TestPin_KeepsTokenWhileItRefuses(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 
 	// Both clusters know the user.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -95,6 +96,7 @@ func TestAbridgedSnapshot_KeepsAllPartitionsOfStream(t *testing.T) {
 
 // A large range is listed in pages, at the revision of the first. etcd may discard that revision in between.
 func TestWatch_ListsLargeGroupDespiteCompaction(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	etcd := etcdtest.Start(t)
