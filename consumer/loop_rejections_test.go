@@ -27,6 +27,8 @@ func (w *world) archive(rejectsOneIn int64) handler {
 }
 
 func TestNack_KeepsNoRejectedEvents(t *testing.T) { //nolint:paralleltest // It measures the heap.
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+
 	simulateAlone(t, func(t *testing.T, w *world) {
 		// The key stands in for a body of 50 KiB.
 		s, _ := steady(20*time.Millisecond, func(e *event) { e.Key = strings.Repeat("x", 50<<10) })
@@ -65,6 +67,7 @@ func TestNack_SkipsDoNotHideUnacknowledgedEvent(t *testing.T) {
 }
 
 func TestNack_BadReleasePassesOnlyTenEvents(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	for _, order := range orders {
@@ -96,6 +99,7 @@ func TestNack_BadReleasePassesOnlyTenEvents(t *testing.T) {
 
 // Random events with sparse numbers are rejected, in any order. The partition stops exactly at the fourth one in a row.
 func TestNack_CountsSeriesInAnyOrder(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	const events, maxSkips = 60, 3
 
@@ -145,6 +149,7 @@ func sparseBacklog(events, stride int64) consumer.Stream[int64] {
 
 // A program saves a snapshot every five minutes, and is repaired after half an hour.
 func TestStartAfter_SnapshotsOnTimerLoseNoRejectedEvents(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	for name, judge := range map[string]func(int64) error{
@@ -187,6 +192,7 @@ func TestStartAfter_SnapshotsOnTimerLoseNoRejectedEvents(t *testing.T) {
 }
 
 func TestNack_DelayIsKeptIfPendingSkipsFail(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	for name, onSkipErr := range map[string]error{"OnSkip fails": errBroken, "they outlast the drain timeout": nil} {

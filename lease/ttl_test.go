@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/defaults"
 )
@@ -126,6 +127,7 @@ func TestDefaultTTL_OutlastsElection(t *testing.T) {
 
 // The follower that grants the lease raises its TTL to 7 s. The leader would keep it for only the 2 s that were asked.
 func TestGrant_HoldsOnNodesWithShorterElectionTimeout(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for elections.
 	t.Parallel()
 
 	cluster := etcdtest.StartCluster(t, 3, func(cfg *embed.Config) {

@@ -89,6 +89,7 @@ func keepAliveOnce(connected *connect.Connection) func(context.Context) error {
 }
 
 func TestPin_RefusesResponsesOfAnotherCluster(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 
 	connected, ours, proxy := openThroughProxy(t)
