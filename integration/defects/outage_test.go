@@ -18,7 +18,7 @@ func outages() []Defect {
 		}, Finder{"lease", "TestHedge_WaitsWhileLeaseCanAffordIt"}},
 		{"Copies wait although trust is running out", []build.Edit{
 			edit("lease", "hedge.go", `t.Remaining() < t.ttl/renewDivisor`, `false`),
-		}, Finder{"lease", "TestHedge_HurriesWhenLittleTrustIsLeft"}},
+		}, Finder{"lease", "TestHedge_HurriesAfterLateKeepAlive"}},
 		{"The first member to return plans without the others", []build.Edit{
 			edit("internal/groups", "planner.go", `maxReturnWaits = 2`, `maxReturnWaits = 0`),
 		}, Finder{"integration/testkit/recovery", "TestRecovery_OutageMovesNothing"}},
