@@ -175,7 +175,7 @@ func hasEvents[T any](got *probed[T]) bool { return len(got.events) > 0 }
 func (c *streamCheck[T, ID]) probe(
 	ctx context.Context, after tenure.Position, timeout time.Duration, isEnough func(*probed[T]) bool,
 ) (*probed[T], error) {
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := cancelAfter(ctx, timeout)
 	defer cancel()
 
 	got := &probed[T]{}

@@ -367,7 +367,7 @@ func (r *reading[T, ID]) toEnd(ctx context.Context) error {
 
 // readFor reads pages until isEnough returns true or the timeout expires.
 func (r *reading[T, ID]) readFor(ctx context.Context, timeout time.Duration, isEnough func() bool) error {
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := cancelAfter(ctx, timeout)
 	defer cancel()
 
 	for range maxEmptyPages {
@@ -387,6 +387,20 @@ func (r *reading[T, ID]) readFor(ctx context.Context, timeout time.Duration, isE
 	}
 
 	return fmt.Errorf("got %d empty pages in a row: Read must wait for events", maxEmptyPages)
+}
+
+// cancelAfter returns a context that is canceled after the timeout, but has no deadline, like those of the consumer.
+//
+// A reader may pass a deadline on to a socket, which keeps time itself. If that reported the deadline before the
+// context did, we would take the error for a failure of the stream.
+func cancelAfter(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	limited, cancel := context.WithCancel(ctx)
+	timer := time.AfterFunc(timeout, cancel)
+
+	return limited, func() {
+		timer.Stop()
+		cancel()
+	}
 }
 
 // readPage calls Read, and abandons a call that outlasts its context.

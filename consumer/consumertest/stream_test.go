@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -127,6 +128,29 @@ func TestCheckStream_AcceptsCorrectStreams(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { require.NoError(t, checkLines(t.Context(), s)) })
 		})
 	}
+}
+
+// Sockets and go-amqp (1.7.0) keep time themselves, so they may report a deadline before the context does.
+func TestCheckStream_AcceptsReaderThatNoticesDeadlineFirst(t *testing.T) {
+	t.Parallel()
+
+	awaitSocket := func(ctx context.Context) error {
+		var expired <-chan time.Time
+		if deadline, ok := ctx.Deadline(); ok {
+			expired = time.After(time.Until(deadline) - time.Nanosecond)
+		}
+
+		select {
+		case <-expired:
+			return os.ErrDeadlineExceeded
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		require.NoError(t, checkLines(t.Context(), lineStream{atEnd: awaitSocket}))
+	})
 }
 
 func TestCheckStream_RejectsIncorrectStreams(t *testing.T) {
