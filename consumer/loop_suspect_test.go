@@ -135,6 +135,22 @@ func TestNack_IsForgottenOnceCheckpointHasPassed(t *testing.T) {
 	})
 }
 
+func TestNack_IsForgottenOncePartitionIsRecreated(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		topic := newTopic("a", 0, 99)
+		_, call, calls := w.startLoop(topic, options{})
+		events := call.receive(10)
+
+		// Event 5 fails just as the partition is recreated. The new event 5 is another one, so nothing is held back.
+		topic.set("b", 0, 99)
+		events[5].Nack(errBroken)
+
+		events, err := (<-calls).receiveWithin(time.Minute)
+		require.NoError(t, err)
+		require.Equal(t, upTo(100), valuesOf(events))
+	})
+}
+
 // The destination accepts five batches, and then asks for a pause of a second.
 func TestLoop_RetryAfterReplacesBackoffAfterProgress(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
