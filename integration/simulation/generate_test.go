@@ -256,11 +256,25 @@ func (g *generator) aroundLoop() {
 	g.failures = append(g.failures, "undecodable", "undecodable", "permanent")
 	g.actions = slices.Concat(g.someFailures(), some(g, 2, g.actions...), some(g, 3, "poison", "stop", "deploy", "skip"))
 
+	if spec.Program.Handler != "flush" || g.oneIn(3) {
+		return
+	}
+
 	// The stall limit is also the ackWait, which must be well above the time between flushes.
-	if spec.Program.Handler == "flush" && g.oneIn(2) {
-		spec.Program.BatchWait = 65 * second
-		spec.Program.BatchSize = pick(g, 8, 100)
-		g.s.Options.StallLimit = 0
+	spec.Program.BatchWait = 65 * second
+	spec.Program.BatchSize = pick(g, 8, 100)
+	g.s.Options.StallLimit = 0
+
+	// A bisection is certain to begin only if a run's first batch fails. So a poison event arrives while that is
+	// collected, and its fault lasts until the flush.
+	if !g.oneIn(3) {
+		spec.Program.BatchSize = 100
+		spec.Program.NacksAll = true
+		spec.Input.Backlog = pick(g, 5, 60)
+
+		g.hasLasting = true
+		g.lengths = []duration{4 * second, 25 * second, 80 * second, 80 * second, 150 * second}
+		g.actions = slices.Concat([]string{"poison"}, g.actions)
 	}
 }
 
