@@ -12,13 +12,14 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// inboxSize is how many messages can be queued while the loop is busy.
-const inboxSize = 256
+// defaultInboxSize is how many messages can be queued while the loop is busy.
+const defaultInboxSize = 256
 
 // loop is the member's event loop, which runs in the goroutine of Member.Run. It alternates between a step of the
 // reconciler and delivering messages, see messages.go. So the state that these share needs no locks.
 //
-// While the member works, the loop never waits for etcd: requests run in goroutines, which post their results.
+// Until it has stopped, the loop waits neither for etcd nor for a goroutine that posts: requests run in goroutines,
+// which post their results.
 type loop struct {
 	// Any goroutine may use these, and call post and postAfter.
 	log        *zap.Logger
@@ -33,7 +34,7 @@ type loop struct {
 	fatal    error         // the first unrecoverable error
 }
 
-func newLoop(log *zap.Logger) *loop {
+func newLoop(log *zap.Logger, inboxSize int) *loop {
 	return &loop{
 		log:     log,
 		inbox:   make(chan message, inboxSize),
@@ -99,11 +100,9 @@ func (l *loop) wait(done <-chan struct{}, to *reconciler) bool {
 	}
 }
 
-// stop stops the loop, and waits for its goroutines.
-func (l *loop) stop() {
-	close(l.stopped)
-	l.goroutines.Wait()
-}
+// stop ends the delivery of messages, so that post no longer blocks. The loop's goroutine must call it before it waits
+// for any other goroutine, or for anything that does: that goroutine may be waiting for room in the inbox.
+func (l *loop) stop() { close(l.stopped) }
 
 // follow calls f in the background, and makes Member.Run return its error. It retries f while etcd denies permission,
 // because an operator may be changing a role. The returned channel is closed after the last call of f.

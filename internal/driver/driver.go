@@ -24,6 +24,9 @@ type Config struct {
 	// Clock is etcdstore.Options.Clock for the store that Member.Run creates. Only tests set it.
 	Clock func() time.Duration
 
+	// InboxSize replaces the capacity of the member's inbox, unless it is 0. Only tests set it.
+	InboxSize int
+
 	// Command is published in the member's records, see [groups.MemberRecord].Command.
 	Command string
 
