@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/internal/runstate"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/paged"
 )
 
 // env is what the reconciler, its components and the runs of handlers share. Any goroutine may use it without a lock.
@@ -78,3 +80,15 @@ func newEnv(runCtx context.Context, m *Member, store *etcdstore.Store) *env {
 
 // isFinite reports whether the group's partitions can finish, as the parts of a job do.
 func (e *env) isFinite() bool { return e.options.Driver.Exhausted != nil }
+
+// pageSize returns the size of the pages of the group's list and assignments.
+//
+// A job has none. If its first member stopped between two of them, the others could finish it without some of its parts.
+// And its members get a new assignment for each part, which must not need a second read.
+func (e *env) pageSize() paged.Size {
+	if e.isFinite() {
+		return paged.OneRecord
+	}
+
+	return cmp.Or(e.options.Driver.PageSize, paged.DefaultSize)
+}

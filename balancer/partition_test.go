@@ -25,7 +25,7 @@ func TestAPI_MethodSets(t *testing.T) {
 		return names
 	}
 
-	require.Equal(t, []string{"Alive", "Metrics", "Ready", "Run"}, methods(reflect.TypeFor[*Member]()))
+	require.Equal(t, []string{"Alive", "Metrics", "Ready", "Refresh", "Run"}, methods(reflect.TypeFor[*Member]()))
 	require.Equal(t, []string{"Checkpoint", "Fence", "FencingToken", "ID", "LeaseRemaining", "Mark", "Owned", "Position"},
 		methods(reflect.TypeFor[*Partition]()))
 }

@@ -304,11 +304,12 @@ func TestSource_LastPartitionStaysRemoved(t *testing.T) {
 		stream.set([]string{})
 		f.awaitUnowned()
 
-		// The planner has seen that, and the list is still empty.
-		f.await("the planner knows that there are no partitions", func(s *groups.Snapshot) bool {
-			return s.Assignments["a"].Digest == groups.DigestPartitions(nil)
-		})
-		require.Empty(t, f.mirror.Snapshot().Controls.Partitions)
+		// The planner has seen that, and the list is still empty. A new member's assignment shows what it has seen.
+		f.awaitList()
+		f.make("b", stream.list, idleHandler).run()
+		planned := f.await("the new member has an assignment", func(s *groups.Snapshot) bool { return len(s.Assignments) == 2 })
+		require.Equal(t, groups.DigestPartitions(nil), planned.Assignments["b"].Digest)
+		require.Empty(t, planned.Controls.Partitions)
 
 		// If the group looked new, its next partitions could start at their latest events.
 		require.False(t, f.mirror.Snapshot().IsNew())

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/paged"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -26,6 +27,9 @@ type Config struct {
 
 	// InboxSize replaces the capacity of the member's inbox, unless it is 0. Only tests set it.
 	InboxSize int
+
+	// PageSize replaces [paged.DefaultSize], unless it is 0. Only tests set it.
+	PageSize paged.Size
 
 	// Command is published in the member's records, see [groups.MemberRecord].Command.
 	Command string

@@ -22,10 +22,14 @@ type Owner struct {
 }
 
 // Owners is a local copy of a group's ownerships and its list of partitions. Unlike a mirror it has no snapshots, so
-// the cost of a change does not depend on the size of the group. It is safe for concurrent use.
+// the cost of a change of owner does not depend on the size of the group. It is safe for concurrent use.
 type Owners struct {
 	store                                *Store
 	ownershipPrefix, listKey, plannerKey string
+
+	// sets has the records of the list. Only the watch's goroutine accesses it.
+	group tenure.Group
+	sets  *pagedSets
 
 	mu        sync.RWMutex
 	owners    map[string]Owner // by partition
@@ -47,6 +51,7 @@ func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, e
 		ownershipPrefix: s.Session.Keys.Key(group, record.KindOwnership, ""),
 		listKey:         s.Session.Keys.Control(group, controlPartitions),
 		plannerKey:      s.Session.Keys.Key(group, record.KindPlanner, plannerName),
+		group:           group,
 		changed:         make(chan struct{}),
 	}
 
@@ -97,9 +102,16 @@ func (o *Owners) follow() {
 }
 
 func (o *Owners) reset(kvs []*mvccpb.KeyValue, _ int64) {
+	o.sets = newPagedSets(o.store.Session.Keys, o.group)
+	for _, kv := range kvs {
+		o.sets.put(string(kv.Key), kv)
+	}
+
+	list, _ := decodeList(&o.sets.list)
+
 	o.change(func() {
 		o.owners = make(map[string]Owner, len(kvs))
-		o.listed = nil
+		o.listed = list.ids
 		o.revisions = make(map[string]int64, len(kvs))
 		for _, kv := range kvs {
 			o.put(string(kv.Key), kv)
@@ -108,15 +120,37 @@ func (o *Owners) reset(kvs []*mvccpb.KeyValue, _ int64) {
 }
 
 func (o *Owners) apply(events []*clientv3.Event, _ int64) {
+	var changesList bool
+	for _, e := range events {
+		if o.sets.put(string(e.Kv.Key), recordAfter(e)) {
+			changesList = true
+		}
+	}
+
+	// Merging the pages of a long list takes milliseconds, for which lookups must not wait.
+	var list storedList
+	if changesList {
+		list, _ = decodeList(&o.sets.list)
+	}
+
 	o.change(func() {
+		if changesList {
+			o.listed = list.ids
+		}
+
 		for _, e := range events {
-			if e.Type == clientv3.EventTypeDelete {
-				o.put(string(e.Kv.Key), nil)
-			} else {
-				o.put(string(e.Kv.Key), e.Kv)
-			}
+			o.put(string(e.Kv.Key), recordAfter(e))
 		}
 	})
+}
+
+// recordAfter returns the record that an event has put, or nil for a deletion.
+func recordAfter(e *clientv3.Event) *mvccpb.KeyValue {
+	if e.Type == clientv3.EventTypeDelete {
+		return nil
+	}
+
+	return e.Kv
 }
 
 func (o *Owners) change(apply func()) {
@@ -134,10 +168,6 @@ func (o *Owners) put(key string, kv *mvccpb.KeyValue) {
 		delete(o.revisions, key)
 	} else {
 		o.revisions[key] = kv.ModRevision
-	}
-
-	if key == o.listKey {
-		o.listed, _ = ReadPartitions(kv)
 	}
 
 	segment, isOwnership := strings.CutPrefix(key, o.ownershipPrefix)

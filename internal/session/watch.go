@@ -71,7 +71,7 @@ func (s *Session) Follow(ctx context.Context, f Feed) error {
 	for {
 		// Get this context before the listing. If the cluster changes in between, the listed revision is meaningless, and
 		// the watch must not wait for it.
-		current := s.untilResync()
+		current := s.UntilResync()
 
 		kvs, revision, err := s.list(ctx, f)
 		if listed && errors.Is(err, tenure.ErrPermissionDenied) {
@@ -200,8 +200,8 @@ func (s *Session) Resync(cause error) {
 	s.watches, s.endWatches = context.WithCancelCause(context.Background())
 }
 
-// untilResync returns a context that the next call of Resync cancels.
-func (s *Session) untilResync() context.Context {
+// UntilResync returns a context that the next call of Resync cancels.
+func (s *Session) UntilResync() context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

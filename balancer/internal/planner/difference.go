@@ -28,7 +28,13 @@ func difference(s *state, w wanted) map[string]*groups.Assignment {
 		next := s.assignmentOf(assigned[i])
 		_, next.Drained = s.group.Controls.Drained[m.ID]
 
+		// A member of a job leaves only if the plan has seen its parts. In a stream, each change of the list would rewrite
+		// all assignments for nothing.
 		previous, wasPlanned := s.assignments[m.ID]
+		if !s.isJob {
+			previous.Digest = next.Digest
+		}
+
 		if wasPlanned && isSameAssignment(previous, next) {
 			continue
 		}

@@ -31,7 +31,7 @@ func TestReadArrivals_HungHandlerIsNotIdle(t *testing.T) {
 		p := newPlanner(Config{
 			Records: groups.New(store.Session()), Store: store, Group: group,
 			Lag: func(_ context.Context, after tenure.Checkpoint) (int64, error) { return lags[after.PartitionID], nil },
-		}, nil)
+		}, nil, time.Now())
 		for range sustainedReadings {
 			p.readArrivals(t.Context(), time.Minute)
 			require.Equal(t, arrivalRates{"0": 1000, "1": 1000}, *p.arrivals.Load())

@@ -11,7 +11,7 @@ import (
 //
 // Suppose that 3 of 30 partitions are replaced. On the way, the group has 27 or 33, and some that only a few members
 // list. If we balanced each of these states, other partitions would move back and forth. So during a transition, only
-// the new partitions move for balance.
+// the new partitions move for balance, and only until they are placed.
 type transition struct {
 	// The state of the previous round.
 	digest     string
@@ -51,6 +51,8 @@ func (t *transition) follow(s *state, sourceInterval time.Duration, now time.Tim
 		t.began = now
 	case now.Sub(t.began) > 2*sourceInterval+planEvery, now.Sub(t.changedAt) > planEvery && s.members.listsAgree():
 		t.staying = nil
+	case t.staying != nil && hasChanged:
+		t.staying = t.withPlaced()
 	}
 
 	t.digest = s.digest
@@ -58,6 +60,26 @@ func (t *transition) follow(s *state, sourceInterval time.Duration, now time.Tim
 	t.partitions = s.partitions
 
 	return t.staying
+}
+
+// withPlaced returns the staying partitions, and the new ones that no member lacked in the previous round. A departed
+// partition visits each member, and the latest arrivals would otherwise make room for it at each step.
+func (t *transition) withPlaced() []string {
+	isLacked := make(map[string]bool)
+	for _, m := range t.members {
+		for _, id := range m.Lacks {
+			isLacked[id] = true
+		}
+	}
+
+	return slices.DeleteFunc(slices.Clone(t.partitions), func(id string) bool {
+		if !isLacked[id] {
+			return false
+		}
+
+		_, isStaying := slices.BinarySearch(t.staying, id)
+		return !isStaying
+	})
 }
 
 // listsAgree reports whether all members list the same partitions.

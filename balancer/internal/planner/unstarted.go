@@ -23,7 +23,7 @@ const ownershipsTimeout = 2 * time.Second
 // their assignments do not show which those are. So a plan that takes partitions from them reads the ownerships.
 func (p *planner) spareRunning(ctx context.Context, s *state, w wanted) wanted {
 	// The parts of a job never move for balance.
-	if s.isJob || !w.takesFromRemaining() {
+	if s.isJob || !s.takesFromRemaining(w) {
 		return w
 	}
 
@@ -68,11 +68,17 @@ func (s *state) running() (ids []string) {
 	return ids
 }
 
-// takesFromRemaining reports whether a partition moves from one member to another, although the first could keep some.
-func (w wanted) takesFromRemaining() bool {
+// takesFromRemaining reports whether a partition moves from one member to another, although the first could keep it.
+func (s *state) takesFromRemaining(w wanted) bool {
 	for p, from := range w.input.Owner {
 		moves := from != plan.None && w.owners[p] != plan.None && w.owners[p] != from
-		if moves && !w.input.Members[from].Draining {
+		if !moves {
+			continue
+		}
+
+		previous := w.input.Members[from]
+		_, isLacked := slices.BinarySearch(s.members.present[previous.ID].Lacks, s.partitions[p])
+		if !previous.Draining && !isLacked {
 			return true
 		}
 	}

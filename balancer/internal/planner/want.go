@@ -93,9 +93,14 @@ func (s *state) candidates() []plan.Candidate {
 	}
 
 	median := s.medianHealth()
+	hasCompleteLacks := s.hasCompleteLacks()
 	for id, m := range s.members.present {
 		isCordoned, isDrained := s.controlsOf(m)
 		worse := m.Health.Level() - median
+
+		// A member that cannot name all that it lacks might be assigned a partition that it then never claims. That is
+		// better only than assigning it to no member.
+		isCordoned = isCordoned || (m.LacksMore && hasCompleteLacks)
 
 		member := plan.Candidate{
 			ID:        id,
@@ -118,6 +123,17 @@ func (s *state) candidates() []plan.Candidate {
 	slices.SortFunc(all, s.compareCandidates)
 
 	return all
+}
+
+// hasCompleteLacks reports whether a member that could take partitions has named all that it lacks.
+func (s *state) hasCompleteLacks() bool {
+	for _, m := range s.members.present {
+		if isCordoned, isDrained := s.controlsOf(m); !isCordoned && !isDrained && !m.LacksMore {
+			return true
+		}
+	}
+
+	return false
 }
 
 // compareCandidates orders two candidates by who gets a partition on a tie.
@@ -219,7 +235,7 @@ func (s *state) restrictions(members []plan.Candidate, at memberIndex) (excluded
 	add := func(pairs *[][2]int32, id, ownerID string) {
 		partition, isActive := slices.BinarySearch(s.partitions, id)
 		if member := at.of(ownerID); isActive && member != plan.None {
-			//nolint:gosec // The list of partitions fits in one etcd request, so an index is far below 2^31.
+			//nolint:gosec // The list of partitions is in memory, so an index is far below 2^31.
 			*pairs = append(*pairs, [2]int32{int32(partition), member})
 		}
 	}

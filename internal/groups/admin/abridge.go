@@ -6,6 +6,8 @@ import (
 	"path"
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -30,10 +32,15 @@ func (r *records) abridgedSnapshot() *groups.Snapshot {
 
 	// Decoded checkpoints take most of the memory. For now, we keep only their revisions, and the errors of corrupt ones.
 	s := r.newSnapshot()
-	for _, kv := range r.all {
-		s.Set(r.keys, kv)
-		clear(s.Checkpoints)
-	}
+	s.Add(r.keys, func(add func(*mvccpb.KeyValue) bool) {
+		for _, kv := range r.all {
+			if !add(kv) {
+				return
+			}
+
+			clear(s.Checkpoints)
+		}
+	})
 
 	omitParts(s)
 
@@ -52,11 +59,13 @@ func (r *records) isLargeJob() bool {
 	s := groups.NewSnapshot(r.group, r.revision)
 	set := func(control string) {
 		if kv := r.all[r.keys.Control(r.group, control)]; kv != nil {
-			s.Set(r.keys, kv)
+			s.Add(r.keys, slices.Values([]*mvccpb.KeyValue{kv}))
 		}
 	}
 
 	set(groups.KindControl)
+
+	// The list of a job has no pages.
 	if s.IsJob() {
 		set(groups.PartitionList)
 	}

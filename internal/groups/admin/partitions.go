@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/paged"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -37,9 +38,10 @@ func RemovePartitions(ctx context.Context, s *groups.Store, group tenure.Group, 
 		removed[id] = true
 	}
 
+	list := s.NewList(group, paged.OneRecord)
 	pause := txn.NewBackoff()
 	for {
-		done, err := tryRemove(ctx, s, group, removed)
+		done, err := tryRemove(ctx, s, group, list, removed)
 		if done || err != nil {
 			return err
 		}
@@ -52,21 +54,14 @@ func RemovePartitions(ctx context.Context, s *groups.Store, group tenure.Group, 
 
 // tryRemove removes partitions from the list. done is false if the group has changed in the meantime.
 func tryRemove(
-	ctx context.Context, s *groups.Store, group tenure.Group, removed map[string]bool,
+	ctx context.Context, s *groups.Store, group tenure.Group, list *groups.List, removed map[string]bool,
 ) (done bool, err error) {
-	key := s.Session.Keys.Control(group, groups.PartitionList)
-	found, err := s.Session.Txn.Record(ctx, key)
+	known, err := list.Read(ctx)
 	if err != nil {
 		return false, err
 	}
 
-	known, err := groups.ReadPartitions(found)
-	if err != nil {
-		return false, err
-	}
-
-	left := slices.DeleteFunc(slices.Clone(known), func(id string) bool { return removed[id] })
-	if len(left) == len(known) {
+	if !slices.ContainsFunc(known, func(id string) bool { return removed[id] }) {
 		return true, nil
 	}
 
@@ -90,16 +85,6 @@ func tryRemove(
 		return false, owned
 	}
 
-	response, err := s.Session.Txn.Commit(ctx,
-		[]clientv3.Cmp{
-			// If a member has added partitions since our read, we would drop them.
-			txn.Unchanged(key, found.GetModRevision()),
-			// If one of the partitions was claimed since our listing, we would remove it although it has an owner.
-			txn.NonePutSince(ownerships, listed.Header.Revision),
-		},
-		[]clientv3.Op{clientv3.OpPut(key, string(groups.EncodePartitions(left)))},
-		nil,
-	)
-
-	return err == nil && response.Succeeded, err
+	// If one of the partitions was claimed since our listing, we would remove it although it has an owner.
+	return list.Remove(ctx, removed, txn.NonePutSince(ownerships, listed.Header.Revision))
 }

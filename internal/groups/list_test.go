@@ -146,29 +146,8 @@ func TestAddPartitions_PreservesCorruptList(t *testing.T) {
 	require.Equal(t, before, recordAt(t, client, key))
 }
 
-func TestOtherPartitions_OmitsKnownOnes(t *testing.T) {
-	found := &mvccpb.KeyValue{Value: EncodePartitions([]string{"a", "b", "c"})}
-
-	others, omitsKnown, err := otherPartitions(found, []string{"b", "d", "e"})
-	require.NoError(t, err)
-	require.True(t, omitsKnown)
-	require.Equal(t, []string{"a", "c"}, others)
-}
-
-// Every member of a large group pays this cost before it can join.
-func TestOtherPartitions_DoesNotDecodeKnownList(t *testing.T) {
-	known := make([]string, 10_000)
-	for i := range known {
-		known[i] = fmt.Sprintf("%04d", i)
-	}
-
-	found := &mvccpb.KeyValue{Value: EncodePartitions(known)}
-	allocations := testing.AllocsPerRun(10, func() {
-		others, _, err := otherPartitions(found, known)
-		require.NoError(t, err)
-		require.Empty(t, others)
-	})
-
-	// Decoding allocates each id.
-	require.Less(t, int(allocations), len(known)/10)
+// decodePartitions decodes a list that has no pages.
+func decodePartitions(value []byte) ([]string, error) {
+	head, err := decodeListHead(value)
+	return head.Partitions, err
 }

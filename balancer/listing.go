@@ -1,0 +1,340 @@
+package balancer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// listing tracks the partitions that the member's [Source] lists, and decides when to call it, and when to sync the
+// group's list with the result. source.go has the calls, and listing_sync.go the sync.
+//
+// No member is told when the list of a stream changes. If all called their sources then, one would find the next
+// change, and they would never rest. So a member syncs after each of its own calls, and calls early only if it is
+// assigned a partition that it does not list.
+type listing struct {
+	// Any goroutine may use these.
+	env        *env
+	loop       *loop
+	shared     atomic.Pointer[[]string] // known, for other goroutines
+	refreshNow chan struct{}            // requests a call of the source
+
+	// group is the group's list. Only firstLacks and sync use it, and never concurrently.
+	group *groups.List
+
+	// What the source lists. Only the loop accesses these.
+	known      []string  // in byte order, never modified in place
+	digest     string    // of known
+	emptySince time.Time // when the source first returned an empty list that is not yet accepted
+	recheck    recheck
+
+	// awaited has the partitions that were assigned to the member although they are not known, with the time of that
+	// assignment. The member does not state that it lacks one until a later call has returned.
+	awaited map[string]time.Time
+
+	// How that compares with the group's list. Only the loop accesses these.
+	isStale   bool       // the next step must check whether a sync is due
+	mustSync  bool       // one is due, even if its input is as before
+	compared  comparison // the input of the latest one
+	coveredBy string     // see syncResult
+	stated    statement  // what the member's record says
+	syncTask  task
+}
+
+// comparison is what a member knows about the input of a sync without a request.
+type comparison struct {
+	own     string // the digest of the source's list
+	job     string // the digest of the group's list, if that is a job
+	overdue string // see slots.overdue
+}
+
+func newListing(e *env, l *loop, refreshNow chan struct{}) *listing {
+	return &listing{
+		env:        e,
+		loop:       l,
+		refreshNow: refreshNow,
+		group:      e.records.NewList(e.group, e.pageSize()),
+		awaited:    make(map[string]time.Time),
+	}
+}
+
+// firstLacks compares the source's first list with the group's, and returns the result for the member's first record.
+func (l *listing) firstLacks(ctx context.Context) (statement, error) {
+	if l.env.isFinite() {
+		return statement{}, nil
+	}
+
+	listed, err := l.group.ReadExpecting(ctx, l.known, l.digest)
+	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) {
+		return statement{}, err
+	}
+
+	// A source with a cache may list nothing at first. If we stated that, the partitions that a grace has reserved for us
+	// would move away and back.
+	if len(l.known) == 0 && len(listed) > 0 {
+		if err := l.confirmEmpty(ctx); err != nil {
+			return statement{}, fmt.Errorf("list the partitions again: %w", err)
+		}
+	}
+
+	lacking := without(listed, l.known)
+	l.logLacking(lacking)
+
+	l.stated = l.newStatement(lacking, nil)
+	l.compared = comparison{own: l.digest}
+	if len(lacking) > 0 {
+		l.recheck.soon(time.Now())
+	}
+
+	// Suppose that only this member lists a partition, and it was away for over a minute, so the partition has left the
+	// list. If it came back only after the member's first assignment, it would be unowned for the whole rebalance delay.
+	l.mustSync = listed != nil && len(listed)-len(lacking) < len(l.known)
+
+	return l.stated, nil
+}
+
+func (l *listing) logLacking(lacking []string) {
+	if len(lacking) > 0 {
+		l.env.log.Info("the group has partitions that this member does not list",
+			zap.Int("partitions", len(lacking)), zap.String("first", lacking[0]))
+	}
+}
+
+// set replaces the known partitions.
+func (l *listing) set(ids []string) {
+	l.compareSoon()
+
+	if l.digest != "" && slices.Equal(ids, l.known) {
+		return
+	}
+
+	// Only a sorted list without duplicates has a digest.
+	digest := groups.DigestPartitions(ids)
+	if digest == "" {
+		ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+		digest = groups.DigestPartitions(ids)
+	}
+
+	l.known = ids
+	l.digest = digest
+	l.shared.Store(&ids)
+}
+
+// listed returns the known partitions. Any goroutine may call it.
+func (l *listing) listed() []string { return *l.shared.Load() }
+
+func (l *listing) has(id string) bool { return contains(l.known, id) }
+
+// accepts reports whether the member can handle a partition of the group. A source only adds parts to a job, and any
+// member works on any of them.
+func (l *listing) accepts(id string) bool { return l.env.isFinite() || l.has(id) }
+
+// isCovered reports whether a job's list with this digest contains all parts that the source lists.
+func (l *listing) isCovered(digest string) bool {
+	return l.digest == digest || (l.compared.own == l.digest && l.coveredBy == digest)
+}
+
+// sourceReturned handles the result of a call that began at the given time.
+func (l *listing) sourceReturned(began time.Time, ids []string, err error) {
+	l.syncSoon()
+	l.recheck.called(began)
+
+	// A call that was already running may have read its list before these partitions were created.
+	maps.DeleteFunc(l.awaited, func(_ string, assignedAt time.Time) bool { return !assignedAt.After(began) })
+
+	losesAll := len(ids) == 0 && len(l.known) > 0
+
+	switch {
+	case err != nil:
+		// If a failing source first returns an empty list and then an error, that list confirms nothing.
+		l.emptySince = time.Time{}
+		l.env.log.Warn("source failed (will retry)", zap.Error(err))
+	case losesAll && !l.staysEmpty():
+		l.env.log.Warn("source lists no partitions, but did before (will ask again)")
+	default:
+		l.emptySince = time.Time{}
+		l.set(ids)
+	}
+}
+
+// staysEmpty handles an empty list that would replace a non-empty one. It reports whether the source has returned empty
+// lists for at least half an interval. Otherwise a single wrong result would make the group release all partitions.
+func (l *listing) staysEmpty() bool {
+	if l.emptySince.IsZero() {
+		l.emptySince = time.Now()
+	}
+
+	return time.Since(l.emptySince) >= l.env.options.SourceInterval/2
+}
+
+// assignmentChanged handles a new assignment.
+func (l *listing) assignmentChanged(before, next *assigned) {
+	l.compareSoon()
+
+	if l.env.isFinite() {
+		return
+	}
+
+	// The list may have been created or changed since firstLacks has read it.
+	if !before.known && next.Digest != l.digest {
+		l.syncSoon()
+	}
+
+	// If the stream has grown and another member has noticed first, our list is only outdated. So call the source before
+	// we tell the planner that we lack these partitions.
+	for _, id := range without(next.Partitions, l.known) {
+		if !before.has(id) && !contains(l.stated.lacks, id) {
+			l.awaited[id] = time.Now()
+			l.refresh()
+		}
+	}
+}
+
+// sourceHungAfter is how long a member waits for its source before it states that it lacks new partitions. If the
+// source is only slow, they then move away and back.
+const sourceHungAfter = 5 * time.Second
+
+// endLongWaits stops waiting for a source that hangs. Otherwise the awaited partitions would be unowned until it
+// returns.
+func (l *listing) endLongWaits(now time.Time) {
+	for id, assignedAt := range l.awaited {
+		if limit := assignedAt.Add(sourceHungAfter); now.Before(limit) {
+			l.loop.wakeBy(limit)
+		} else {
+			delete(l.awaited, id)
+			l.syncSoon()
+		}
+	}
+}
+
+// compareSoon makes the next step sync the lists if their comparison has changed.
+func (l *listing) compareSoon() { l.isStale = true }
+
+// syncSoon makes the next step sync the lists, because the group's may have changed.
+func (l *listing) syncSoon() {
+	l.isStale = true
+	l.mustSync = true
+}
+
+// step requests a call of the source and starts a sync if they are due. It returns false if nothing has happened since
+// the previous step that could call for a sync.
+func (l *listing) step(ctx context.Context, now time.Time, a *assigned, all *slots, member *membership) bool {
+	if l.recheck.isDue(now, l.loop) {
+		l.refresh()
+	}
+
+	l.endLongWaits(now)
+
+	if !l.isStale || l.syncTask.inFlight {
+		return false
+	}
+
+	l.isStale = false
+
+	overdue := all.overdue()
+	compared := comparison{own: l.digest, overdue: strings.Join(overdue, " ")}
+
+	// The assignments of a job always have the digest of its list, which can be too long to read without need.
+	if l.env.isFinite() {
+		compared.job = a.Digest
+
+		hasNothingToAdd := !a.known || a.Digest == l.digest
+		if hasNothingToAdd && l.stated.equal(statement{overdue: overdue}) {
+			return true
+		}
+	}
+
+	if l.mustSync || compared != l.compared {
+		l.mustSync = false
+		l.startSync(ctx, member, compared, overdue)
+	}
+
+	return true
+}
+
+// recheck is the call of the source that follows soon after a member has begun to lack partitions. Without it, a short
+// fault of all sources would stop those partitions for a whole SourceInterval.
+type recheck struct {
+	lackedAt   time.Time // when the member last began to lack partitions
+	dueAt      time.Time // zero if no call is needed
+	restsUntil time.Time // see afterFew
+}
+
+// The rest after a recheck for a few partitions grows with the list, as the cost of a call does. It is at most the
+// SourceInterval.
+const (
+	minRest          = 5 * time.Second
+	restPerPartition = 10 * time.Millisecond
+)
+
+// soon schedules the call for partitions that the member has just begun to lack.
+func (r *recheck) soon(now time.Time) { r.schedule(now, now.Add(minRetryPause)) }
+
+// afterFew is soon for a few of many partitions, which have probably departed. In a long list that keeps changing, each
+// call would find the next ones. So after one early call, the next waits until the given rest is over.
+func (r *recheck) afterFew(now time.Time, rest time.Duration) {
+	early := now.Add(minRetryPause)
+	if early.Before(r.restsUntil) {
+		r.schedule(now, r.restsUntil)
+		return
+	}
+
+	r.schedule(now, early)
+	r.restsUntil = early.Add(rest)
+}
+
+func (r *recheck) schedule(now, at time.Time) {
+	r.lackedAt = now
+	if r.dueAt.IsZero() || at.Before(r.dueAt) {
+		r.dueAt = at
+	}
+}
+
+// called accounts for a call of the source. One that had another reason serves too, unless it came too early.
+func (r *recheck) called(began time.Time) {
+	if began.Sub(r.lackedAt) >= minRetryPause {
+		r.dueAt = time.Time{}
+	}
+}
+
+// isDue reports, once, that it is time for the call. Until then it schedules a step.
+func (r *recheck) isDue(now time.Time, l *loop) bool {
+	switch {
+	case r.dueAt.IsZero():
+		return false
+	case now.Before(r.dueAt):
+		l.wakeBy(r.dueAt)
+		return false
+	}
+
+	r.dueAt = time.Time{}
+	return true
+}
+
+// contains reports whether ids, which must be in byte order, has id.
+func contains(ids []string, id string) bool {
+	_, found := slices.BinarySearch(ids, id)
+	return found
+}
+
+// without returns the ids that are not in others, which must be in byte order.
+func without(ids, others []string) []string {
+	var left []string
+	for _, id := range ids {
+		if !contains(others, id) {
+			left = append(left, id)
+		}
+	}
+
+	return left
+}

@@ -1,0 +1,217 @@
+package balancer
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// A sync adds the known partitions to the group's list, and tells the planner which partitions this member cannot own.
+
+// statement is the part of the member's record that a sync writes. See [groups.MemberRecord] for its fields.
+type statement struct {
+	lacks     []string
+	lacksMore bool
+	overdue   []string
+
+	// isUncertain means that a write has failed, so the record may have this statement or an earlier one.
+	isUncertain bool
+}
+
+// maxLacksBytes leaves room for the rest of the member's record in etcd's default limit for a request, 1.5 MiB.
+const maxLacksBytes = 1_500_000
+
+// newStatement returns a statement with as many of the lacking partitions as fit into the member's record.
+//
+// All members omit the last ones. So if a source drops very many partitions, all lack the same first ones, which then
+// leave the list and make room for the next.
+func (l *listing) newStatement(lacking, overdue []string) statement {
+	s := statement{lacks: lacking, overdue: overdue}
+	for size := len(record.Encode(s.lacks)); size > maxLacksBytes; size = len(record.Encode(s.lacks)) {
+		s.keepLacks(len(s.lacks) * maxLacksBytes / size)
+	}
+
+	if s.lacksMore {
+		l.env.log.Error("the group has too many partitions that this member does not list", zap.Int("partitions", len(lacking)),
+			zap.String("remedy", "unless they have departed, fix the source, or use a group for each list"))
+	}
+
+	return s
+}
+
+func (s *statement) keepLacks(n int) {
+	s.lacks = s.lacks[:n]
+	s.lacksMore = true
+}
+
+func (s *statement) equal(other statement) bool {
+	isCertain := !s.isUncertain && !other.isUncertain
+	hasSameLacks := slices.Equal(s.lacks, other.lacks) && s.lacksMore == other.lacksMore
+
+	return isCertain && hasSameLacks && slices.Equal(s.overdue, other.overdue)
+}
+
+func (s *statement) applyTo(record *groups.MemberRecord) {
+	record.Lacks = s.lacks
+	record.LacksMore = s.lacksMore
+	record.Overdue = s.overdue
+}
+
+// syncInput is a copy of what a sync needs of the loop's state.
+type syncInput struct {
+	compared comparison
+	known    []string
+	awaited  map[string]time.Time
+	overdue  []string
+	stated   statement
+}
+
+// syncResult is the result of a sync, even of one that has failed.
+type syncResult struct {
+	compared comparison
+	stated   statement
+	listed   int // the size of the group's list
+
+	// coveredBy is the digest of a job's list if that had all known parts, and otherwise empty.
+	coveredBy string
+}
+
+// startSync runs sync in the background. Its result goes to synced.
+func (l *listing) startSync(ctx context.Context, member *membership, compared comparison, overdue []string) {
+	in := syncInput{compared: compared, known: l.known, awaited: maps.Clone(l.awaited), overdue: overdue, stated: l.stated}
+
+	l.loop.runTask(ctx, &l.syncTask, "sync the list of partitions", func(ctx context.Context) (taskResult, error) {
+		return l.sync(ctx, member, in)
+	})
+}
+
+// synced handles the result of sync.
+func (l *listing) synced(result syncResult, err error) {
+	if errors.Is(err, groups.ErrTooManyPartitions) || errors.Is(err, groups.ErrOwnerInUse) {
+		l.loop.fail(err)
+	}
+
+	switch lacked := len(without(result.stated.lacks, l.stated.lacks)); {
+	case lacked == 0:
+	case 4*lacked <= result.listed:
+		rest := min(max(minRest, time.Duration(len(l.known))*restPerPartition), l.env.options.SourceInterval)
+		l.recheck.afterFew(time.Now(), rest)
+	default:
+		l.recheck.soon(time.Now())
+	}
+
+	l.stated = result.stated
+
+	if err != nil {
+		l.mustSync = true
+		l.isStale = false
+		l.loop.postAfter(time.Until(l.syncTask.notBefore), compareDueMsg{})
+
+		return
+	}
+
+	l.compared = result.compared
+	l.coveredBy = result.coveredBy
+
+	// The input may have changed while the request was in flight.
+	l.compareSoon()
+}
+
+// sync reads the group's list, updates the member's record, and adds the known partitions. It runs outside the loop.
+func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (syncResult, error) {
+	result := syncResult{compared: in.compared, stated: in.stated}
+
+	listed, err := l.group.ReadExpecting(ctx, in.known, in.compared.own)
+	if errors.Is(err, tenure.ErrCorruptRecord) {
+		// A retry would not help. The group continues with the list that the planner knows.
+		result.coveredBy = in.compared.job
+		return result, nil
+	}
+
+	if err != nil {
+		return result, err
+	}
+
+	result.listed = len(listed)
+
+	if next := l.newStatement(l.lacking(listed, in), in.overdue); !next.equal(in.stated) {
+		if len(in.stated.lacks) == 0 {
+			l.logLacking(next.lacks)
+		}
+
+		if result.stated, err = member.state(next); err != nil {
+			return result, err
+		}
+	}
+
+	more := without(in.known, listed)
+	if len(more) == 0 && l.env.isFinite() {
+		result.coveredBy = groups.DigestPartitions(listed)
+	}
+
+	return result, l.add(ctx, listed, more, in)
+}
+
+// lacking returns the partitions of the group's list that the member cannot handle.
+func (l *listing) lacking(listed []string, in syncInput) []string {
+	// A member of a job works on any part, even if its source does not list it.
+	if l.env.isFinite() {
+		return nil
+	}
+
+	return slices.DeleteFunc(without(listed, in.known), func(id string) bool {
+		_, isAwaited := in.awaited[id]
+		return isAwaited && !contains(in.stated.lacks, id)
+	})
+}
+
+// add adds more partitions to the group's list.
+func (l *listing) add(ctx context.Context, listed, more []string, in syncInput) (err error) {
+	if len(more) > 0 && len(listed) > 0 {
+		l.env.log.Info("adding partitions to the group, all members should list them", zap.Int("partitions", len(more)),
+			zap.String("first", more[0]))
+	}
+
+	// Suppose that all members have lacked a partition, and our source now lists it again. The planner may be about to
+	// remove it from the list, and we would not notice that before our next call.
+	hasReturned := func(id string) bool { return contains(in.known, id) }
+
+	switch {
+	case slices.ContainsFunc(in.stated.lacks, hasReturned):
+		err = l.group.Keep(ctx, in.known)
+	case len(more) > 0:
+		err = l.group.Add(ctx, more)
+	}
+
+	// Every replica has the same source, so if we failed, all running partitions would stop. A new group has none, and a
+	// job must not finish without some of its parts.
+	if errors.Is(err, groups.ErrTooManyPartitions) && listed != nil && !l.env.isFinite() {
+		l.env.log.Error("new partitions get no owner (will retry)", zap.Int("partitions", len(more)), zap.Error(err))
+		return nil
+	}
+
+	return err
+}
+
+// state writes a statement to the member's record, and returns what that now says. It blocks, like update.
+func (m *membership) state(s statement) (statement, error) {
+	err := m.update(s.applyTo)
+
+	// etcd's limit is lower than the default. With such a record, the member could not even move to a new lease.
+	for etcdrpc.TooLarge(err) && len(s.lacks) > 0 {
+		s.keepLacks(len(s.lacks) / 2)
+		err = m.update(s.applyTo)
+	}
+
+	s.isUncertain = err != nil
+	return s, err
+}
