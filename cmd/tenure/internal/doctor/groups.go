@@ -74,24 +74,31 @@ func (e *examination) groups(ctx context.Context) {
 // defaultMaxRequestBytes is the default of etcd's --max-request-bytes. etcd does not report its setting.
 const defaultMaxRequestBytes = 1536 << 10
 
-// listSize warns if a group's list of partitions has used half of its room.
+// listSize reports the records that grow with a group's partitions and have no pages: the list of a job, and what a
+// member does not list. It does so once they have used half of their room.
 func (e *examination) listSize(s *groups.Snapshot) {
-	size := len(groups.EncodePartitions(s.Controls.Partitions))
-	if size < defaultMaxRequestBytes/2 {
-		return
+	percentOfRoom := func(ids []string) int { return 100 * len(groups.EncodePartitions(ids)) / defaultMaxRequestBytes }
+
+	// A job's list is usually complete from the start, so this is only a note.
+	if used := percentOfRoom(s.Controls.Partitions); s.IsJob() && used >= 50 {
+		what := fmt.Sprintf("its list of %s partitions takes %d%% of the request size that etcd allows by default",
+			screen.Number(len(s.Controls.Partitions)), used)
+		e.report(inspect.Note, s.Group.String(), what,
+			"Once it is full, the job fails. Use fewer or shorter IDs, or divide them among several groups.")
 	}
 
-	what := fmt.Sprintf("its list of %s partitions takes %d%% of the request size that etcd allows by default",
-		screen.Number(len(s.Controls.Partitions)), 100*size/defaultMaxRequestBytes)
+	for _, id := range inspect.Sorted(s.Members) {
+		m := s.Members[id]
+		if used := percentOfRoom(m.Lacks); used >= 50 || m.LacksMore {
+			what := fmt.Sprintf("member %s does not list at least %s of its partitions, whose IDs take %d%% of the "+
+				"request size that etcd allows by default", id, screen.Number(len(m.Lacks)), used)
+			e.report(inspect.Warning, s.Group.String(), what, "Once that is full, partitions can stay unowned. Unless "+
+				"they have just left the source, fix it, or use a group for each list.")
 
-	// A job's list is usually complete from the start.
-	severity := inspect.Warning
-	if s.IsJob() {
-		severity = inspect.Note
+			// The other members are probably alike.
+			return
+		}
 	}
-
-	e.report(severity, s.Group.String(), what,
-		"Once it is full, new partitions get no owner. Use fewer or shorter IDs, or divide them among several groups.")
 }
 
 // reportSummary reports a group that has no findings of its own.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -109,13 +108,16 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 
 // noteOmitted names the group's partitions that --all does not select, because the stream no longer lists them.
 func (s *groupScope) noteOmitted(snapshot *groups.Snapshot, selected []string) {
+	selected = slices.Sorted(slices.Values(selected))
 	omitted := lists.Filter(inspect.PartitionNames(snapshot), func(id string) bool {
-		return !slices.Contains(selected, id)
+		_, isSelected := slices.BinarySearch(selected, id)
+		return !isSelected
 	})
 
+	const maxNamed = 20
 	if len(omitted) > 0 {
 		s.Notef("--all omits the partitions that the stream no longer lists: %s. To change them, name them.",
-			strings.Join(omitted, ", "))
+			inspect.Some(omitted, maxNamed))
 	}
 }
 
