@@ -63,6 +63,10 @@ func generate(seed uint64) scenario {
 	}
 
 	g.chooseSteps()
+
+	g.s.Options.PageSize = maybe(g, 2, 1, 1, 2)
+	g.s.Options.InboxSize = maybe(g, 4, 1)
+
 	return g.s
 }
 

@@ -166,8 +166,10 @@ func (g *group) watch(from int64) {
 	})
 	w.background.Go(func() {
 		for response := range w.client.Watch(ctx, g.prefix, clientv3.WithPrefix(), clientv3.WithRev(from)) {
-			if ctx.Err() == nil {
-				g.follow(response.Events)
+			for events := response.Events; len(events) > 0 && ctx.Err() == nil; {
+				n := count(events, func(e *clientv3.Event) bool { return e.Kv.ModRevision == events[0].Kv.ModRevision })
+				g.follow(events[:n])
+				events = events[n:]
 			}
 		}
 	})
@@ -192,10 +194,14 @@ func (g *group) load(kvs []*mvccpb.KeyValue) {
 		switch kind, name, _ := strings.Cut(key, "/"); kind {
 		case "member":
 			g.stated[name] = decode[groups.MemberRecord](value)
-		case "assignment":
-			g.assigned[name] = decode[groups.Assignment](value).Partitions
 		case "ownership":
 			g.partition(name).setOwner(kv)
+		}
+	}
+
+	for _, key := range g.keys("assignment/") {
+		if !isPage(key) {
+			g.assigned[strings.TrimPrefix(key, "assignment/")] = g.partitionsIn(key)
 		}
 	}
 
@@ -203,7 +209,7 @@ func (g *group) load(kvs []*mvccpb.KeyValue) {
 	g.membersChangedAt = g.w.now()
 
 	for _, m := range g.members {
-		m.laterLists = append(m.laterLists, g.records["control/partitions"])
+		m.laterLists = append(m.laterLists, g.list())
 	}
 
 	for _, p := range g.partitions {
@@ -232,7 +238,7 @@ func (m *member) list(context.Context) (ids []string, _ error) {
 	defer m.process.w.lock()()
 
 	if m.joinedAt == 0 {
-		m.groupsList = m.group.records["control/partitions"]
+		m.groupsList = m.group.list()
 	}
 
 	for _, p := range filter(m.group.partitions, m.lists) {
@@ -269,7 +275,7 @@ func (g *group) hasEqualLists() bool {
 	return count(g.liveMembers(), (*member).listsAll) == len(g.liveMembers())
 }
 
-// follow copies changes in etcd, and checks them. All records of a transaction are copied first.
+// follow copies the changes of one transaction, and then checks them.
 func (g *group) follow(events []*clientv3.Event) {
 	w := g.w
 	defer w.lock()()
@@ -292,6 +298,8 @@ func (g *group) follow(events []*clientv3.Event) {
 		g.written = key
 		g.writtenAt = w.now()
 	}
+
+	g.pagesChangeWithHead(events)
 
 	for i, e := range events {
 		if g.spec.Kind != kindCallers {
@@ -326,13 +334,15 @@ func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
 	kind, name, _ := strings.Cut(key, "/")
 
 	switch after := string(kv.Value); {
+	case isPage(key):
+		// Its head has changed too.
 	case kind == "member":
 		g.memberChanged(name, after)
 		if kv.Version <= 1 {
 			g.membersChangedAt = g.w.now()
 		}
 	case kind == "assignment":
-		g.assignmentChanged(name, decode[groups.Assignment](after).Partitions)
+		g.assignmentChanged(name, g.partitionsIn(key))
 	case kind == "ownership":
 		g.partition(name).ownerChanged(kv)
 	case kind == "planner" && kv.Version == 1:
@@ -341,8 +351,8 @@ func (g *group) placementChanged(key string, kv *mvccpb.KeyValue) {
 		g.graces[name].gracesLast()
 	case kind == "grace":
 		g.graces[name] = g.named(name)
-	case key == "control/partitions":
-		g.listChanged(after)
+	case key == listKey:
+		g.listChanged(g.list())
 		g.w.unsettle(0)
 		g.w.stir(0)
 	case kind == "control" && !strings.HasPrefix(name, "attempts/"):
@@ -400,15 +410,15 @@ func (g *group) memberChanged(name, value string) {
 	}
 }
 
-func (g *group) listChanged(value string) {
+func (g *group) listChanged(list []string) {
 	for _, p := range g.partitions {
-		if !strings.Contains(value, strconv.Quote(p.id)) {
+		if !slices.Contains(list, p.id) {
 			p.assignedPartitionsStayInList()
 		}
 	}
 
 	for _, m := range g.members {
-		m.laterLists = append(m.laterLists, value)
+		m.laterLists = append(m.laterLists, list)
 	}
 }
 

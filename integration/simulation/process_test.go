@@ -20,6 +20,7 @@ import (
 	testmember "github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/groups/paged"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -112,8 +113,8 @@ type member struct {
 	runner  runner
 
 	everListed map[string]bool // by its source
-	groupsList string          // the record of the partitions, when it called its source before joining
-	laterLists []string        // that record, after each change or restore of etcd since
+	groupsList []string        // the group's list, when it called its source before joining
+	laterLists [][]string      // that list, after each change or restore of etcd since
 	isHung     bool            // Its loop is blocked.
 
 	joinedAt    time.Duration
@@ -227,7 +228,12 @@ func (p *process) newMember(g *group) *member {
 		Logger:             p.logger(),
 
 		// This is the only internal API that a member uses. Its clock and its lock would be the kernel's.
-		Driver: &driver.Config{Clock: p.clock.read, Lock: new(identity.Lock)},
+		Driver: &driver.Config{
+			Clock:     p.clock.read,
+			Lock:      new(identity.Lock),
+			PageSize:  paged.Size(w.options.PageSize),
+			InboxSize: w.options.InboxSize,
+		},
 	}
 
 	if w.options.MixedGrace && p.machine%2 == 1 {

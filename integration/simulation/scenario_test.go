@@ -34,6 +34,9 @@ type fleetOptions struct {
 	MixedGrace  bool     `json:",omitzero"` // Only every other machine has the Grace.
 	Latency     duration `json:",omitzero"` // to etcd, in each direction
 
+	// Internal limits, which are small enough for a few partitions to reach them. 0 is the default.
+	PageSize, InboxSize int `json:",omitzero"`
+
 	// By machine. Further machines have the default.
 	Weights, Capacities []int     `json:",omitzero"`
 	ClockRates          []float64 `json:",omitzero"`

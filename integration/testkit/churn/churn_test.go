@@ -1,0 +1,210 @@
+package churn
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
+)
+
+// before has the results of commit 80751bc2, in which each change rewrote the list and all assignments, by the number
+// of tenants.
+var before = map[int]Result{
+	3000:   {Stored: 1400, Calls: 150, Moves: 50},
+	10_000: {Stored: 3900, Calls: 129, Moves: 50},
+}
+
+func targetCases() []Case {
+	return []Case{
+		{Tenants: 3000, Replicas: 6},
+		{Tenants: 3000, Replicas: 6, Refreshes: true},
+		{Tenants: 10_000, Replicas: 10},
+		{Tenants: 10_000, Replicas: 10, Refreshes: true},
+	}
+}
+
+func requireTargets(t *testing.T, c Case, got Result) {
+	t.Helper()
+	t.Logf("%+v", got)
+
+	stored, calls, wait := 0.04, 0.05, 31*time.Second
+	if c.Refreshes {
+		stored, calls, wait = 0.07, 0.25, time.Second
+	}
+
+	old := before[c.Tenants]
+	assert.LessOrEqual(t, got.Stored, stored*old.Stored, "stored")
+	assert.LessOrEqual(t, got.Calls, calls*old.Calls, "calls")
+	assert.LessOrEqual(t, got.Moves, 0.6*old.Moves, "moves")
+	assert.LessOrEqual(t, got.Wait, wait, "wait")
+}
+
+func TestChangingList_MeetsTargets(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes half a minute of CPU time.
+	t.Parallel()
+
+	for _, c := range targetCases() {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			t.Parallel()
+			requireTargets(t, c, c.Run(t))
+		})
+	}
+}
+
+// simulate runs a test with a service in virtual time.
+func simulate(t *testing.T, tenants int, test func(*testing.T, *service)) {
+	t.Helper()
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulatedService(t, tenants)
+		defer s.stop()
+
+		test(t, s)
+	})
+}
+
+// Five rooms open each second, and five close. Each call of the source finds some, which must not lead to the next call.
+func TestChangingList_DoesNotFloodSource(t *testing.T) {
+	simulate(t, 120, func(t *testing.T, s *service) {
+		s.startSettled(6)
+		s.changeSteadily(5)
+		<-time.After(30 * time.Second)
+
+		s.takeCounts()
+		<-time.After(time.Minute)
+		require.LessOrEqual(t, s.takeCounts().calls, 6*60, "one call per replica and second")
+	})
+}
+
+// interval is the SourceInterval of the following tests, which is short so that they are cheap.
+const interval = 6 * time.Second
+
+// changeDuring lets the tenants of four replicas come and go during a disturbance, and returns the counts.
+func (s *service) changeDuring(disturb func()) counts {
+	s.options.SourceInterval = interval
+	s.startSettled(4)
+
+	end := s.changeSteadily(1)
+	<-time.After(10 * time.Second)
+	disturb()
+	<-time.After(20 * time.Second)
+	end()
+
+	s.settle()
+	return s.takeCounts()
+}
+
+// requireTimely checks that each tenant has started and stopped within a limit.
+func (c counts) requireTimely(t *testing.T, limit time.Duration) {
+	t.Helper()
+
+	require.NotZero(t, c.longestStart)
+	require.LessOrEqual(t, c.longestStart, limit, "start")
+	require.LessOrEqual(t, c.longestStop, limit, "stop")
+}
+
+func TestChangingList_IsFollowedWithinInterval(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		s.changeDuring(func() {}).requireTimely(t, interval+time.Second)
+	})
+}
+
+// A call takes 1 to 3 s. A tenant can miss one call, and then needs the next and its owner's.
+func TestChangingList_IsFollowedWithSlowSource(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		s.latency = 2 * time.Second
+		s.changeDuring(func() {}).requireTimely(t, interval+13*time.Second)
+	})
+}
+
+// Each tenant is listed by only one replica, so a new one may be offered to all the others first.
+func TestChangingList_IsFollowedWithDisjointLists(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		s.isBalanced = false
+		s.view = func(replica int, table []string) []string {
+			return slices.DeleteFunc(slices.Clone(table), func(id string) bool { return int(id[0])%4 != replica })
+		}
+
+		s.changeDuring(func() {}).requireTimely(t, interval+2*time.Second)
+	})
+}
+
+// One replica always gets the table of its previous call.
+func TestChangingList_IsFollowedWithLaggingSource(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		previous := s.table
+		s.view = func(replica int, table []string) []string {
+			if replica == 0 {
+				table, previous = previous, table
+			}
+
+			return table
+		}
+
+		s.changeDuring(func() {}).requireTimely(t, 2*interval+time.Second)
+	})
+}
+
+func TestChangingList_IsFollowedDuringDeploy(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		s.changeDuring(s.deploy).requireTimely(t, interval+2*time.Second)
+	})
+}
+
+func TestChangingList_IsFollowedAfterOutage(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		const outage = 15 * time.Second
+
+		s.changeDuring(func() {
+			s.etcd.Stop()
+			<-time.After(outage)
+			s.etcd.Start()
+		}).requireTimely(t, outage+2*interval)
+	})
+}
+
+// For half a second, all sources omit half of the tenants, and all replicas call them.
+func TestChangingList_RecoversSoonFromWrongResults(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		var wrongUntil time.Time
+		s.view = func(_ int, table []string) []string {
+			if time.Now().Before(wrongUntil) {
+				return table[:len(table)/2]
+			}
+
+			return table
+		}
+
+		counted := s.changeDuring(func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+
+			wrongUntil = time.Now().Add(time.Second / 2)
+			for _, r := range s.replicas {
+				r.member.Refresh()
+			}
+		})
+
+		require.Less(t, counted.longestGap, 2*time.Second)
+	})
+}
+
+// A hub pays little for the long lists of others. On commit 80751bc2, these were about 97 and 278 requests.
+func TestFixedList_NeedsFewRequests(t *testing.T) {
+	simulate(t, 32, func(t *testing.T, s *service) {
+		started := s.startSettled(4)
+		<-time.After(15 * time.Second)
+		require.LessOrEqual(t, started.requests+s.takeCounts().requests, 105)
+
+		s.deploy()
+		s.settle()
+		require.LessOrEqual(t, s.takeCounts().requests, 320)
+	})
+}
