@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Partitions that a stream no longer has can be removed when they have no owner.
@@ -106,7 +107,8 @@ func TestPartitionRemove_IsAdvisedForPausedPartition(t *testing.T) {
 	require.NotContains(t, s.command("group", "show", "orders/billing").stdout, "removed")
 }
 
-func TestDoctor_WarnsOfLongList(t *testing.T) {
+// Only a job's list and a member's lacks have no pages.
+func TestDoctor_ReportsRecordsThatAreHalfFull(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	s := see(t)
@@ -116,7 +118,9 @@ func TestDoctor_WarnsOfLongList(t *testing.T) {
 		ids[i] = fmt.Sprintf("%0900d", i)
 	}
 
+	s.put(billingKeys+"control/kind", `{"kind":"job"}`)
 	s.put(billingKeys+"control/partitions", string(groups.EncodePartitions(ids)))
+	s.put(billingKeys+"member/pod-2", string(record.Encode(groups.MemberRecord{OwnerID: "pod-2", Lacks: ids})))
 
 	var about []string
 	for _, finding := range findings(t, s.command("doctor", "-o", "json"))["local/orders/billing"] {
@@ -124,5 +128,43 @@ func TestDoctor_WarnsOfLongList(t *testing.T) {
 	}
 
 	require.Contains(t, about,
-		"warning: its list of 1,000 partitions takes 57% of the request size that etcd allows by default")
+		"note: its list of 1,000 partitions takes 57% of the request size that etcd allows by default")
+	require.Contains(t, about, "warning: member pod-2 does not list at least 1,000 of its partitions, "+
+		"whose IDs take 57% of the request size that etcd allows by default")
+}
+
+func TestPartitionPause_AllNamesWhatItOmits(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put("/tenure/v1/local/shop/sync/checkpoint/us", `{"sequence_number":7}`)
+	s.put("/tenure/v1/local/shop/sync/control/partitions", `{"partitions":["eu"]}`)
+
+	require.Contains(t, s.operate("partition pause shop/sync --all").stderr,
+		"--all omits the partitions that the stream no longer lists: us.")
+}
+
+func TestCommands_ReadAllPages(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// A stopped group has two tenants, each on a page of its own, and one that has left.
+	const keys = "/tenure/v1/local/shop/sync/"
+	for _, id := range []string{"acme", "globex", "gone"} {
+		s.put(keys+"checkpoint/"+id, `{"sequence_number":7}`)
+	}
+
+	s.put(keys+"control/partitions/0", `{"partitions":["globex"]}`)
+	s.put(keys+"control/partitions/1", `{"partitions":["acme"]}`)
+	s.put(keys+"control/partitions", `{"partitions":[],"pages":2}`)
+	s.operate("checkpoint delete shop/sync --removed").require(t, exitOK, "1 deleted")
+
+	// If a page is missing, its tenants do not count as removed.
+	s.put(keys+"checkpoint/initech", `{"sequence_number":7}`)
+	s.put(keys+"control/partitions", `{"partitions":[],"pages":3}`)
+	s.operate("checkpoint delete shop/sync --removed").require(t, exitOK, "0 deleted")
+	require.Contains(t, s.command("doctor").stdout, "page 2 of 3 is missing")
+
+	// The pages are deleted with the group.
+	s.operate("group delete shop/sync").require(t, exitOK)
+	require.NotContains(t, s.command("doctor").stdout, "shop/sync")
 }

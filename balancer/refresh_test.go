@@ -1,0 +1,193 @@
+package balancer
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// startRarelyListing starts three members that call the source only on request, and waits until they share its list.
+func (f *fleet) startRarelyListing(source Source, handler Handler) {
+	f.t.Helper()
+
+	for i := range 3 {
+		f.make(memberName(i), source, handler, listEvery(time.Hour), func(o *Options) { o.Address = "host:80" }).run()
+	}
+
+	f.awaitBalanced(3)
+}
+
+func TestRefresh_OfOneMemberStartsNewPartitions(t *testing.T) {
+	run(t, 6, func(t *testing.T, f *fleet) {
+		tenants := newChangingSource(f.ids)
+		f.startRarelyListing(tenants.list, idleHandler)
+
+		directory, err := OpenDirectory(soon(t), f.client, f.group, nil)
+		require.NoError(t, err)
+		defer directory.Close()
+
+		// Each member gets one of three new tenants.
+		f.ids = numbered(9)
+		tenants.set(f.ids)
+		refreshed := time.Now()
+		f.members[0].Refresh()
+
+		f.awaitBalanced(3)
+		require.Eventually(t, func() bool {
+			return directory.Do(soon(t), "8", func(context.Context, Owner) error { return nil }) == nil
+		}, testTimeout, time.Millisecond)
+		f.requireWithin(refreshed, 100*time.Millisecond)
+	})
+}
+
+func TestRefresh_OfAllMembersStopsDepartedPartition(t *testing.T) {
+	simulate(t, 6, func(t *testing.T, f *fleet) {
+		tenants := newChangingSource(f.ids)
+		f.startRarelyListing(tenants.list, idleHandler)
+		owner := f.mirror.Snapshot().Ownerships["5"].OwnerID
+
+		// If only its owner knows that a tenant has left, that moves to another member.
+		tenants.set(f.ids[:5])
+		f.members[slices.IndexFunc(f.members, func(m *testMember) bool { return m.OwnerID() == owner })].Refresh()
+		<-time.After(time.Minute)
+		require.NotContains(t, []string{"", owner}, f.mirror.Snapshot().Ownerships["5"].OwnerID)
+
+		refreshed := time.Now()
+		for _, m := range f.members {
+			m.Refresh()
+		}
+
+		f.await("the tenant has stopped", func(s *groups.Snapshot) bool { return len(s.Ownerships) == 5 })
+		f.requireWithin(refreshed, 100*time.Millisecond)
+	})
+}
+
+// The other way to stop a tenant promptly needs no message to all members.
+func TestSource_FailingHandlersStopDepartedPartition(t *testing.T) {
+	simulate(t, 6, func(t *testing.T, f *fleet) {
+		tenants := newChangingSource(f.ids)
+		deleted := make(chan struct{})
+		f.startRarelyListing(tenants.list, func(ctx context.Context, p *Partition) error {
+			if p.ID() != "5" {
+				return idleHandler(ctx, p)
+			}
+
+			select {
+			case <-deleted:
+				return errors.New("there is no such tenant")
+			case <-ctx.Done():
+				return nil
+			}
+		})
+
+		tenants.set(f.ids[:5])
+		close(deleted)
+		began := time.Now()
+
+		f.await("no member lists the tenant", func(s *groups.Snapshot) bool { return len(groups.LackedByAll(s.Members)) == 1 })
+		f.requireWithin(began, 200*time.Millisecond)
+	})
+}
+
+func TestRefresh_HasBoundedRate(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		var calls atomic.Int64
+		m := f.make("a", func(context.Context) ([]string, error) {
+			calls.Add(1)
+			return f.ids, nil
+		}, idleHandler)
+
+		// It does not block before Run.
+		m.Refresh()
+		m.Refresh()
+		m.run()
+
+		for range 1000 {
+			m.Refresh()
+			<-time.After(10 * time.Millisecond)
+		}
+
+		require.InDelta(t, float64(10*time.Second/sourcePause), calls.Load(), 2)
+
+		// Nor does it afterwards.
+		m.leave()
+		m.Refresh()
+		m.Refresh()
+	})
+}
+
+// The call that is running may have read the list before the change.
+func TestRefresh_DuringCallCausesAnother(t *testing.T) {
+	simulate(t, 1, func(_ *testing.T, f *fleet) {
+		source := make(scriptedSource)
+		m := f.make("a", source.list, idleHandler, listEvery(time.Hour))
+		m.run()
+		source.respond("0")
+
+		m.Refresh()
+		<-time.After(time.Second)
+		m.Refresh()
+		source.respond("0")
+
+		select {
+		case source <- []string{"0", "1"}:
+		case <-time.After(time.Second):
+		}
+
+		f.awaitOwned("a", 2)
+	})
+}
+
+// A member is assigned a new partition during a call that began before the partition was created.
+func TestSource_OutdatedCallMovesNoNewPartition(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, f *fleet) {
+		tenants := newChangingSource(f.ids)
+		a := f.make("a", tenants.list, idleHandler)
+		a.run()
+		f.awaitOwned("a", 3)
+
+		slow := make(scriptedSource)
+		b := f.make("b", slow.list, idleHandler)
+		b.run()
+		slow.respond(f.ids...)
+		before := f.awaitOwned("b", 1)
+
+		b.Refresh()
+		<-time.After(time.Second)
+		tenants.set(numbered(4))
+		a.Refresh()
+
+		<-time.After(time.Second)
+		slow.respond(f.ids...)
+		<-time.After(time.Second)
+		slow.respond(numbered(4)...)
+
+		f.awaitOwned("b", 2)
+		require.Equal(t, 1, f.claims(before.Revision))
+	})
+}
+
+// Members whose lists differ for good must not keep asking whether they still do.
+func TestSource_DisjointListsNeedNoFurtherCalls(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		var calls atomic.Int64
+		for i := range 2 {
+			f.make(memberName(i), func(context.Context) ([]string, error) {
+				calls.Add(1)
+				return f.ids[2*i : 2*i+2], nil
+			}, idleHandler).run()
+		}
+
+		<-time.After(time.Minute)
+		calls.Store(0)
+		<-time.After(5 * time.Minute)
+		require.InDelta(t, 2*10, calls.Load(), 2)
+	})
+}
