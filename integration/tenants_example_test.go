@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -46,8 +47,9 @@ func TestTenantsExample_FollowsReplicasAndList(t *testing.T) {
 		require.Equal(t, numbersBelow(len(pages)), pages, tenant)
 	}
 
-	// One tenant replaces another.
+	// One tenant replaces another, and the replica is told so.
 	s.list("acme", "globex", "initech", "hooli")
+	require.NoError(t, second.Signal(syscall.SIGUSR1))
 	second.printed.Await(t, "hooli page 0\n", 1, awaitTimeout)
 
 	// The second replica is killed. The third continues without a gap, and only with the current tenants.

@@ -59,7 +59,26 @@ func run(ctx context.Context) error {
 		return err
 	}
 
+	go refreshOnSignal(ctx, member) // optional, see below
+
 	return member.Run(ctx)
+}
+
+// refreshOnSignal makes a replica read tenants.txt immediately when it gets SIGUSR1. A real service would call Refresh
+// where it creates or deletes a tenant.
+func refreshOnSignal(ctx context.Context, member *balancer.Member) {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGUSR1)
+	defer signal.Stop(signals)
+
+	for {
+		select {
+		case <-signals:
+			member.Refresh()
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // listTenants returns the IDs of the partitions. A real service would query its database.
