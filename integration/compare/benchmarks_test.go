@@ -54,6 +54,7 @@ var cases = []benchmarkCase{
 	{"scale", benchScale},
 	{"largest", benchLargest},
 	{"recovery", benchRecovery},
+	{"changing-list", benchChangingList},
 	{"rest", benchRest},
 	{"holdovers", benchRestAfterElection},
 	{"passwords", benchPasswords},

@@ -28,7 +28,7 @@ func edit(of, file, before, after string) build.Edit {
 func All() []Defect {
 	byArea := slices.Concat(
 		concurrency(), loops(), outages(), formerLeaders(), secondClusters(), starts(), ends(), exactlyOnce(),
-		jobs(), planning(), checks(), directories(), gateway(),
+		jobs(), planning(), lists(), checks(), directories(), gateway(),
 	)
 
 	return slices.Concat(byArea, []Defect{
@@ -98,7 +98,7 @@ func All() []Defect {
 	}`),
 		}, simulation},
 		{"A member does not add new partitions of the stream to the group's list", []build.Edit{
-			edit("balancer", "source.go", `	if !l.isStale || l.syncTask.inFlight {`, `	if l.env != nil {`),
+			edit("balancer", "listing.go", `	if !l.isStale || l.syncTask.inFlight {`, `	if l.env != nil {`),
 		}, Finder{"balancer", "TestSource_AddsPartitions"}},
 		{"A claim does not detect that the owner has lost the partition", []build.Edit{
 			edit("etcdstore", "claim.go", `	if a.plan.createsIfDeleted() {
@@ -182,8 +182,8 @@ func All() []Defect {
 `, ``),
 		}, Finder{"internal/groups", "TestPlanner_CannotAssignAfterReplacement"}},
 		{"A delayed copy of an assignment is applied", []build.Edit{
-			edit("internal/groups", "planner.go", `append(p.store.Session.Txn.Limits.Nest(ops[:n]), p.put())`,
-				`p.store.Session.Txn.Limits.Nest(ops[:n])`),
+			edit("internal/groups", "planner.go", `append(p.store.Session.Txn.Limits.Nest(opsOf(steps[:n])), p.put())`,
+				`p.store.Session.Txn.Limits.Nest(opsOf(steps[:n]))`),
 			edit("internal/groups", "planner.go", `		p.fence = response.Revision`, ``),
 		}, Finder{"internal/groups", "TestPlanner_RejectsLateAssignment"}},
 		{"A planner that hangs keeps its lease", []build.Edit{

@@ -12,8 +12,7 @@ func directories() []Defect {
 			edit(groups, "owners_verify.go", `o.store.Session.Resync(errSilent)`, `_ = errSilent`),
 		}, Finder{"balancer", "TestDirectory_DetectsSilentWatchWhenRequestIsRejected"}},
 		{"A directory keeps owners that a new listing lacks", []build.Edit{
-			edit(groups, "owners.go", `o.owners = make(map[string]Owner, len(kvs))
-		o.listed = nil`,
+			edit(groups, "owners.go", `o.owners = make(map[string]Owner, len(kvs))`,
 				`if o.owners == nil {
 	o.owners = make(map[string]Owner)
 }`),

@@ -8,6 +8,7 @@
 package churn
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +21,31 @@ type Case struct {
 
 	// Refreshes means that a random replica calls Member.Refresh after each change.
 	Refreshes bool
+
+	// Before is the result of commit 80751bc2, in which each change rewrote the list and all assignments.
+	Before Result
+}
+
+// Cases returns the cases that have targets.
+func Cases() []Case {
+	small := Result{Stored: 1430, Calls: 153, Moves: 51, Wait: time.Second}
+	large := Result{Stored: 3970, Calls: 129, Moves: 53, Wait: 1800 * time.Millisecond}
+
+	return []Case{
+		{Tenants: 3000, Replicas: 6, Before: small},
+		{Tenants: 3000, Replicas: 6, Before: small, Refreshes: true},
+		{Tenants: 10_000, Replicas: 10, Before: large},
+		{Tenants: 10_000, Replicas: 10, Before: large, Refreshes: true},
+	}
+}
+
+// String returns the name of the case.
+func (c Case) String() string {
+	if c.Refreshes {
+		return strconv.Itoa(c.Tenants) + " refreshed"
+	}
+
+	return strconv.Itoa(c.Tenants)
 }
 
 // Result is what the service does once the changes have gone on for a while.

@@ -1,7 +1,6 @@
 package churn
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -13,22 +12,6 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
-// before has the results of commit 80751bc2, in which each change rewrote the list and all assignments, by the number
-// of tenants.
-var before = map[int]Result{
-	3000:   {Stored: 1400, Calls: 150, Moves: 50},
-	10_000: {Stored: 3900, Calls: 129, Moves: 50},
-}
-
-func targetCases() []Case {
-	return []Case{
-		{Tenants: 3000, Replicas: 6},
-		{Tenants: 3000, Replicas: 6, Refreshes: true},
-		{Tenants: 10_000, Replicas: 10},
-		{Tenants: 10_000, Replicas: 10, Refreshes: true},
-	}
-}
-
 func requireTargets(t *testing.T, c Case, got Result) {
 	t.Helper()
 	t.Logf("%+v", got)
@@ -38,7 +21,7 @@ func requireTargets(t *testing.T, c Case, got Result) {
 		stored, calls, wait = 0.07, 0.25, time.Second
 	}
 
-	old := before[c.Tenants]
+	old := c.Before
 	assert.LessOrEqual(t, got.Stored, stored*old.Stored, "stored")
 	assert.LessOrEqual(t, got.Calls, calls*old.Calls, "calls")
 	assert.LessOrEqual(t, got.Moves, 0.6*old.Moves, "moves")
@@ -49,8 +32,8 @@ func TestChangingList_MeetsTargets(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It takes half a minute of CPU time.
 	t.Parallel()
 
-	for _, c := range targetCases() {
-		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+	for _, c := range Cases() {
+		t.Run(c.String(), func(t *testing.T) {
 			t.Parallel()
 			requireTargets(t, c, c.Run(t))
 		})

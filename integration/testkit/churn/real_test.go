@@ -1,7 +1,6 @@
 package churn
 
 import (
-	"fmt"
 	"runtime"
 	"testing"
 	"time"
@@ -31,8 +30,8 @@ func newRealService(t *testing.T, tenants int) *service {
 func TestChangingListOnRealEtcd_MeetsTargets(t *testing.T) {
 	testkit.SkipUnlessSoak(t) // Each case takes over three minutes.
 
-	for _, c := range targetCases() {
-		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+	for _, c := range Cases() {
+		t.Run(c.String(), func(t *testing.T) {
 			t.Parallel()
 
 			s := newRealService(t, c.Tenants)
