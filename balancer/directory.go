@@ -25,10 +25,10 @@ import (
 // The receiver of such requests is a plain [Handler]. It accepts them for as long as it runs, and so knows when it must
 // reject them. The functions of a consumer or a job are not told when their partition is acquired or released.
 //
-// A directory does not call the [Source]. It learns of a new partition only after a member has refreshed its source,
-// which takes up to [Options].SourceInterval. Until then, Do fails with [ErrUnknownPartition]. It does so again
-// after a partition that no source lists anymore has been drained. If the only member that lists it has left, Do still
-// waits for an owner during the first minute.
+// A directory does not call the [Source]. It learns of a new partition only after a member has called its source. That
+// takes up to [Options].SourceInterval, or a moment after [Member.Refresh], which does not wait for it. Until then, Do
+// fails with [ErrUnknownPartition]. It does so again after a partition that no source lists anymore has been drained.
+// If the only member that lists it has left, Do still waits for an owner during the first minute.
 //
 // A directory usually sees a claim within milliseconds. While etcd is unreachable, it serves its last known state. If
 // its watch stalls without an error, or etcd is restored from a snapshot, it catches up about 3 s after Do starts
@@ -67,7 +67,7 @@ var (
 	ErrNotDelivered = errors.New("request not delivered")
 
 	// ErrUnknownPartition means that the partition is not in the group's list. The members can take up to
-	// [Options].SourceInterval to add a partition that is new in their [Source].
+	// [Options].SourceInterval to add a partition that is new in their [Source], unless one calls [Member.Refresh].
 	ErrUnknownPartition = errors.New("unknown partition")
 
 	// ErrNoAddress means that the partition's owner has not set [Options].Address.

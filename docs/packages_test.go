@@ -43,7 +43,7 @@ func layers() []layer {
 		{"Records in etcd, and the client", []string{
 			"etcdstore", "etcdstore/sdkadapter", "etcdstore/etcdenv", "internal/groups", "internal/session",
 			"internal/txn", "internal/record", "internal/record/seqset", "internal/record/ledger", "internal/connect",
-			"internal/authfail", "internal/sdkstore",
+			"internal/authfail", "internal/sdkstore", "internal/groups/paged",
 		}},
 		{"Leases and locks", []string{"lease", "internal/etcdrpc", "internal/identity", "internal/starvation"}},
 		{"Types and helpers", []string{
