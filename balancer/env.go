@@ -83,8 +83,8 @@ func (e *env) isFinite() bool { return e.options.Driver.Exhausted != nil }
 
 // pageSize returns the size of the pages of the group's list and assignments.
 //
-// A job has none. If its first member stopped between two of them, the others could finish it without some of its parts.
-// And its members get a new assignment for each part, which must not need a second read.
+// A job has none. If a member stopped between two of them, the others could finish it without some of its parts. And
+// its members get a new assignment for each part, which must not need a second read.
 func (e *env) pageSize() paged.Size {
 	if e.isFinite() {
 		return paged.OneRecord

@@ -41,7 +41,8 @@ func (l *listing) newStatement(lacking, overdue []string) statement {
 	}
 
 	if s.lacksMore {
-		l.env.log.Error("the group has too many partitions that this member does not list", zap.Int("partitions", len(lacking)),
+		l.env.log.Error("the group has too many partitions that this member does not list",
+			zap.Int("partitions", len(lacking)),
 			zap.String("remedy", "unless they have departed, fix the source, or use a group for each list"))
 	}
 

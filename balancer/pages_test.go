@@ -127,7 +127,7 @@ func TestPages_AlertReachesOwner(t *testing.T) {
 
 		reset := time.Now()
 		f.resetToEvent3()
-		receive(t, causes, "the handler is canceled")
+		require.Error(t, receive(t, causes, "the handler is canceled"))
 		f.requireWithin(reset, 100*time.Millisecond)
 	})
 }

@@ -71,7 +71,7 @@ func TestRefresh_OfAllMembersStopsDepartedPartition(t *testing.T) {
 
 // The other way to stop a tenant promptly needs no message to all members.
 func TestSource_FailingHandlersStopDepartedPartition(t *testing.T) {
-	simulate(t, 6, func(t *testing.T, f *fleet) {
+	simulate(t, 6, func(_ *testing.T, f *fleet) {
 		tenants := newChangingSource(f.ids)
 		deleted := make(chan struct{})
 		f.startRarelyListing(tenants.list, func(ctx context.Context, p *Partition) error {
@@ -91,7 +91,9 @@ func TestSource_FailingHandlersStopDepartedPartition(t *testing.T) {
 		close(deleted)
 		began := time.Now()
 
-		f.await("no member lists the tenant", func(s *groups.Snapshot) bool { return len(groups.LackedByAll(s.Members)) == 1 })
+		f.await("no member lists the tenant", func(s *groups.Snapshot) bool {
+			return len(groups.LackedByAll(s.Members)) == 1
+		})
 		f.requireWithin(began, 200*time.Millisecond)
 	})
 }

@@ -307,7 +307,9 @@ func TestSource_LastPartitionStaysRemoved(t *testing.T) {
 		// The planner has seen that, and the list is still empty. A new member's assignment shows what it has seen.
 		f.awaitList()
 		f.make("b", stream.list, idleHandler).run()
-		planned := f.await("the new member has an assignment", func(s *groups.Snapshot) bool { return len(s.Assignments) == 2 })
+		planned := f.await("the new member has an assignment", func(s *groups.Snapshot) bool {
+			return len(s.Assignments) == 2
+		})
 		require.Equal(t, groups.DigestPartitions(nil), planned.Assignments["b"].Digest)
 		require.Empty(t, planned.Controls.Partitions)
 

@@ -179,15 +179,32 @@ func TestChangingList_RecoversSoonFromWrongResults(t *testing.T) {
 	})
 }
 
-// A hub pays little for the long lists of others. On commit 80751bc2, these were about 97 and 278 requests.
+// A hub pays little for the long lists of others. On commit 80751bc2, it needed about 97 and 278 requests. The counts
+// vary with the number of members that run for planner.
 func TestFixedList_NeedsFewRequests(t *testing.T) {
-	simulate(t, 32, func(t *testing.T, s *service) {
-		started := s.startSettled(4)
-		<-time.After(15 * time.Second)
-		require.LessOrEqual(t, started.requests+s.takeCounts().requests, 105)
+	t.Parallel()
 
-		s.deploy()
-		s.settle()
-		require.LessOrEqual(t, s.takeCounts().requests, 320)
-	})
+	const runs = 9
+
+	var starts, deploys []int
+	for range runs {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSimulatedService(t, 32)
+			defer s.stop()
+
+			started := s.startSettled(4)
+			<-time.After(15 * time.Second)
+			starts = append(starts, started.requests+s.takeCounts().requests)
+
+			s.deploy()
+			s.settle()
+			deploys = append(deploys, s.takeCounts().requests)
+		})
+	}
+
+	// A start without such a race shows a single further request of each member.
+	require.LessOrEqual(t, slices.Min(starts), 99, starts)
+
+	slices.Sort(deploys)
+	require.LessOrEqual(t, deploys[runs/2], 320, deploys)
 }

@@ -29,6 +29,7 @@ func newRealService(t *testing.T, tenants int) *service {
 
 func TestChangingListOnRealEtcd_MeetsTargets(t *testing.T) {
 	testkit.SkipUnlessSoak(t) // Each case takes over three minutes.
+	t.Parallel()
 
 	for _, c := range Cases() {
 		t.Run(c.String(), func(t *testing.T) {

@@ -118,17 +118,20 @@ func (d *draft) hasRoom(id string, size Size) bool {
 
 // distribute returns the pages for want. A partition that is already on a page stays there.
 func (s Set) distribute(want Page, size Size) []Page {
-	drafts := make([]draft, len(s.Pages))
+	drafts := make([]draft, 0, len(s.Pages))
 	isPlaced := make([]bool, len(want.Partitions))
-	for n, page := range s.Pages {
+	for _, page := range s.Pages {
+		var kept draft
 		for _, id := range page.Partitions {
 			if i, isWanted := slices.BinarySearch(want.Partitions, id); isWanted && !isPlaced[i] {
-				drafts[n].add(i, id)
+				kept.add(i, id)
 				isPlaced[i] = true
 			} else {
-				drafts[n].isChanged = true
+				kept.isChanged = true
 			}
 		}
+
+		drafts = append(drafts, kept)
 	}
 
 	next := 0 // the first partition that may have no page yet

@@ -30,13 +30,15 @@ func NewReader(s *session.Session, key string) *Reader { return &Reader{session:
 //
 // Errors: ctx's error; [tenure.ErrPermissionDenied].
 func (r *Reader) Read(ctx context.Context) (changed bool, err error) {
+	previous := r.current
+	r.current = r.session.UntilResync()
+
 	// In another cluster, records can differ from the copy although their revisions are old.
-	if r.revision > 0 && r.current.Err() != nil {
+	if previous != nil && previous.Err() != nil {
 		r.revision = 0
 	}
 
 	for {
-		current := r.session.UntilResync()
 		newer := clientv3.WithMinModRev(r.revision + 1)
 
 		response, err := r.session.Txn.Commit(ctx, nil, []clientv3.Op{
@@ -63,7 +65,6 @@ func (r *Reader) Read(ctx context.Context) (changed bool, err error) {
 
 		r.apply(head, pages)
 		r.revision = response.Revision
-		r.current = current
 
 		return isListing || len(head.Kvs)+len(pages.Kvs) > 0, nil
 	}
