@@ -45,6 +45,8 @@ type listing struct {
 	// How that compares with the group's list. Only the loop accesses these.
 	isStale   bool       // the next step must check whether a sync is due
 	mustSync  bool       // one is due, even if its input is as before
+	mayLack   bool       // it may add to the stated lacks, see syncAfterCall
+	reviewAt  time.Time  // when one is due because the member lacks partitions, or zero
 	compared  comparison // the input of the latest one
 	coveredBy string     // see syncResult
 	stated    statement  // what the member's record says
@@ -90,17 +92,17 @@ func (l *listing) firstLacks(ctx context.Context) (statement, error) {
 	lacking := without(listed, l.known)
 	l.logLacking(lacking)
 
-	l.stated = l.newStatement(lacking, nil)
 	l.compared = comparison{own: l.digest}
 	if len(lacking) > 0 {
 		l.recheck.soon(time.Now())
+		l.reviewLater()
 	}
 
 	// Suppose that only this member lists a partition, and it was away for over a minute, so the partition has left the
 	// list. If it came back only after the member's first assignment, it would be unowned for the whole rebalance delay.
 	l.mustSync = listed != nil && len(listed)-len(lacking) < len(l.known)
 
-	return l.stated, nil
+	return l.newStatement(lacking, nil), nil
 }
 
 func (l *listing) logLacking(lacking []string) {
@@ -146,7 +148,7 @@ func (l *listing) isCovered(digest string) bool {
 
 // sourceReturned handles the result of a call that began at the given time.
 func (l *listing) sourceReturned(began time.Time, ids []string, err error) {
-	l.syncSoon()
+	l.syncAfterCall()
 	l.recheck.called(began)
 
 	// A call that was already running may have read its list before these partitions were created.
@@ -190,12 +192,22 @@ func (l *listing) assignmentChanged(before, next *assigned) {
 		l.syncSoon()
 	}
 
-	// If the stream has grown and another member has noticed first, our list is only outdated. So call the source before
-	// we tell the planner that we lack these partitions.
+	// A member that lists only a part of the group by design is probably not meant. If each of those waited for its
+	// source, one after the other, a new partition would take long to reach one that lists it.
+	listsOnlyPart := len(l.stated.lacks) > len(l.known)/2
+
 	for _, id := range without(next.Partitions, l.known) {
-		if !before.has(id) && !contains(l.stated.lacks, id) {
+		if before.has(id) || contains(l.stated.lacks, id) {
+			continue
+		}
+
+		// If the stream has grown and another member has noticed first, our list is only outdated.
+		l.refresh()
+
+		if listsOnlyPart {
+			l.syncAfterCall()
+		} else {
 			l.awaited[id] = time.Now()
-			l.refresh()
 		}
 	}
 }
@@ -212,7 +224,7 @@ func (l *listing) endLongWaits(now time.Time) {
 			l.loop.wakeBy(limit)
 		} else {
 			delete(l.awaited, id)
-			l.syncSoon()
+			l.syncAfterCall()
 		}
 	}
 }
@@ -226,11 +238,35 @@ func (l *listing) syncSoon() {
 	l.mustSync = true
 }
 
+// syncAfterCall is syncSoon for a member that has called its source, or will not wait for that. Other syncs state no
+// further lacks, because the group's list may have partitions that are newer than the latest call.
+func (l *listing) syncAfterCall() {
+	l.syncSoon()
+	l.mayLack = true
+}
+
+// The bounds of the time between two syncs of a member that lacks partitions.
+const (
+	minReviewPause = 2 * time.Second
+	maxReviewPause = 30 * time.Second
+)
+
+// reviewLater schedules a sync, which finds out whether the lacked partitions have left the group's list. Until then,
+// the planner would not assign them to this member if they return, and would take the members' lists for different.
+func (l *listing) reviewLater() {
+	pause := min(max(minReviewPause, time.Since(l.recheck.lackedAt)), maxReviewPause)
+	l.reviewAt = time.Now().Add(pause)
+}
+
 // step requests a call of the source and starts a sync if they are due. It returns false if nothing has happened since
 // the previous step that could call for a sync.
 func (l *listing) step(ctx context.Context, now time.Time, a *assigned, all *slots, member *membership) bool {
-	if l.recheck.isDue(now, l.loop) {
+	if l.loop.hasCome(&l.recheck.dueAt, now) {
 		l.refresh()
+	}
+
+	if l.loop.hasCome(&l.reviewAt, now) {
+		l.syncSoon()
 	}
 
 	l.endLongWaits(now)
@@ -255,8 +291,9 @@ func (l *listing) step(ctx context.Context, now time.Time, a *assigned, all *slo
 	}
 
 	if l.mustSync || compared != l.compared {
-		l.mustSync = false
 		l.startSync(ctx, member, compared, overdue)
+		l.mustSync = false
+		l.mayLack = false
 	}
 
 	return true
@@ -305,20 +342,6 @@ func (r *recheck) called(began time.Time) {
 	if began.Sub(r.lackedAt) >= minRetryPause {
 		r.dueAt = time.Time{}
 	}
-}
-
-// isDue reports, once, that it is time for the call. Until then it schedules a step.
-func (r *recheck) isDue(now time.Time, l *loop) bool {
-	switch {
-	case r.dueAt.IsZero():
-		return false
-	case now.Before(r.dueAt):
-		l.wakeBy(r.dueAt)
-		return false
-	}
-
-	r.dueAt = time.Time{}
-	return true
 }
 
 // contains reports whether ids, which must be in byte order, has id.

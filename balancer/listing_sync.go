@@ -37,7 +37,7 @@ const maxLacksBytes = 1_500_000
 func (l *listing) newStatement(lacking, overdue []string) statement {
 	s := statement{lacks: lacking, overdue: overdue}
 	for size := len(record.Encode(s.lacks)); size > maxLacksBytes; size = len(record.Encode(s.lacks)) {
-		s.keepLacks(len(s.lacks) * maxLacksBytes / size)
+		s = s.withFirstLacks(len(s.lacks) * maxLacksBytes / size)
 	}
 
 	if s.lacksMore {
@@ -49,22 +49,38 @@ func (l *listing) newStatement(lacking, overdue []string) statement {
 	return s
 }
 
-func (s *statement) keepLacks(n int) {
+func (s statement) withFirstLacks(n int) statement {
 	s.lacks = s.lacks[:n]
 	s.lacksMore = true
+
+	return s
 }
 
-func (s *statement) equal(other statement) bool {
+func (s statement) equal(other statement) bool {
 	isCertain := !s.isUncertain && !other.isUncertain
 	hasSameLacks := slices.Equal(s.lacks, other.lacks) && s.lacksMore == other.lacksMore
 
 	return isCertain && hasSameLacks && slices.Equal(s.overdue, other.overdue)
 }
 
-func (s *statement) applyTo(record *groups.MemberRecord) {
+func (s statement) applyTo(record *groups.MemberRecord) {
 	record.Lacks = s.lacks
 	record.LacksMore = s.lacksMore
 	record.Overdue = s.overdue
+}
+
+// write calls put with the statement, and returns what the member's record then says.
+func (s statement) write(put func(statement) error) (statement, error) {
+	err := put(s)
+
+	// etcd's limit is lower than the default. With such a record, the member could not even move to a new lease.
+	for etcdrpc.TooLarge(err) && len(s.lacks) > 0 {
+		s = s.withFirstLacks(len(s.lacks) / 2)
+		err = put(s)
+	}
+
+	s.isUncertain = err != nil
+	return s, err
 }
 
 // syncInput is a copy of what a sync needs of the loop's state.
@@ -72,6 +88,7 @@ type syncInput struct {
 	compared comparison
 	known    []string
 	awaited  map[string]time.Time
+	mayLack  bool
 	overdue  []string
 	stated   statement
 }
@@ -88,7 +105,14 @@ type syncResult struct {
 
 // startSync runs sync in the background. Its result goes to synced.
 func (l *listing) startSync(ctx context.Context, member *membership, compared comparison, overdue []string) {
-	in := syncInput{compared: compared, known: l.known, awaited: maps.Clone(l.awaited), overdue: overdue, stated: l.stated}
+	in := syncInput{
+		compared: compared,
+		known:    l.known,
+		awaited:  maps.Clone(l.awaited),
+		mayLack:  l.mayLack,
+		overdue:  overdue,
+		stated:   l.stated,
+	}
 
 	l.loop.runTask(ctx, &l.syncTask, "sync the list of partitions", func(ctx context.Context) (taskResult, error) {
 		return l.sync(ctx, member, in)
@@ -111,9 +135,13 @@ func (l *listing) synced(result syncResult, err error) {
 	}
 
 	l.stated = result.stated
+	l.reviewAt = time.Time{}
+	if len(l.stated.lacks) > 0 {
+		l.reviewLater()
+	}
 
 	if err != nil {
-		l.mustSync = true
+		l.syncAfterCall()
 		l.isStale = false
 		l.loop.postAfter(time.Until(l.syncTask.notBefore), compareDueMsg{})
 
@@ -149,7 +177,8 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 			l.logLacking(next.lacks)
 		}
 
-		if result.stated, err = member.state(next); err != nil {
+		result.stated, err = next.write(func(s statement) error { return member.update(s.applyTo) })
+		if err != nil {
 			return result, err
 		}
 	}
@@ -171,7 +200,9 @@ func (l *listing) lacking(listed []string, in syncInput) []string {
 
 	return slices.DeleteFunc(without(listed, in.known), func(id string) bool {
 		_, isAwaited := in.awaited[id]
-		return isAwaited && !contains(in.stated.lacks, id)
+		mustCallFirst := isAwaited || !in.mayLack
+
+		return mustCallFirst && !contains(in.stated.lacks, id)
 	})
 }
 
@@ -201,18 +232,4 @@ func (l *listing) add(ctx context.Context, listed, more []string, in syncInput) 
 	}
 
 	return err
-}
-
-// state writes a statement to the member's record, and returns what that now says. It blocks, like update.
-func (m *membership) state(s statement) (statement, error) {
-	err := m.update(s.applyTo)
-
-	// etcd's limit is lower than the default. With such a record, the member could not even move to a new lease.
-	for etcdrpc.TooLarge(err) && len(s.lacks) > 0 {
-		s.keepLacks(len(s.lacks) / 2)
-		err = m.update(s.applyTo)
-	}
-
-	s.isUncertain = err != nil
-	return s, err
 }

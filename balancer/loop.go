@@ -65,6 +65,20 @@ func (l *loop) wakeBy(at time.Time) {
 	}
 }
 
+// hasCome reports whether a time has come, and then clears it. Until then it schedules a step. Zero never comes.
+func (l *loop) hasCome(at *time.Time, now time.Time) bool {
+	switch {
+	case at.IsZero():
+		return false
+	case now.Before(*at):
+		l.wakeBy(*at)
+		return false
+	}
+
+	*at = time.Time{}
+	return true
+}
+
 // fail makes Member.Run return err, unless the member is already leaving.
 func (l *loop) fail(err error) {
 	if l.fatal == nil {

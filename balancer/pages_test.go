@@ -10,8 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -132,6 +134,67 @@ func TestPages_AlertReachesOwner(t *testing.T) {
 	})
 }
 
+// The restore is too small for the member to notice. Its copies then have newer records than etcd, at lower revisions.
+func TestPages_CopiesDoNotOutliveRestore(t *testing.T) {
+	simulate(t, 12, func(_ *testing.T, f *fleet) {
+		f.ttl = 35 * time.Second
+
+		// A partition leaves, so the member reads the pages of the list.
+		tenants := newChangingSource(numbered(13))
+		f.make("a", tenants.list, idleHandler, smallPages, withoutLog).run()
+		f.awaitOwned("a", 13)
+		tenants.set(f.ids)
+		<-time.After(2 * time.Minute)
+
+		// After the backup, a page changes in the list and in the assignment.
+		backup := f.simulated.Snapshot()
+		f.putControl("pause/0")
+		f.ids = numbered(13)
+		tenants.set(f.ids)
+		<-time.After(2 * time.Minute)
+
+		f.restoreAsDocumented(func() { f.simulated.RestoreWithBump(backup, 400_000_000) })
+		<-time.After(2 * time.Minute)
+		f.awaitBalanced(1)
+	})
+}
+
+// The planner's watch loses the change of a page, but delivers a later head.
+func TestPrune_OverwritesNoPageFromLostEvent(t *testing.T) {
+	simulate(t, 9, func(t *testing.T, f *fleet) {
+		f.ttl = 10 * time.Second
+		tenants := newChangingSource(f.ids)
+
+		client, link := f.simulated.Client()
+		f.makeWith(client, "a", tenants.list, idleHandler, smallPages).run()
+		f.awaitBalanced(1)
+
+		b, c := f.make("b", tenants.list, idleHandler, smallPages), f.make("c", tenants.list, idleHandler, smallPages)
+		b.run()
+		c.run()
+
+		// Partition 8 departs. It is alone on its page, and a pause keeps it there.
+		f.putControl("pause/8")
+		tenants.set(numbered(8))
+		<-time.After(135 * time.Second)
+
+		// "x" gets the other place on that page, and "y" a new page.
+		loseWatchEvents(link, func() {
+			tenants.set(append(numbered(8), "x"))
+			b.Refresh()
+			<-time.After(20 * time.Millisecond)
+		})
+
+		tenants.set(append(numbered(8), "x", "y"))
+		c.Refresh()
+		<-time.After(10 * time.Millisecond)
+
+		f.deleteKey("control", "pause/8")
+		pruned := f.await("8 has left", func(s *groups.Snapshot) bool { return !slices.Contains(s.Controls.Partitions, "8") })
+		require.Contains(t, pruned.Controls.Partitions, "x")
+	})
+}
+
 // longIDs returns a list that is twice as long as the largest request that etcd accepts by default.
 func longIDs() []string {
 	ids := make([]string, 300)
@@ -180,4 +243,20 @@ func TestLists_VeryWrongOneStopsNoPartition(t *testing.T) {
 		<-time.After(10 * time.Second)
 		require.Empty(t, f.history(before.Revision))
 	})
+}
+
+func TestLists_MemberJoinsDespiteLowRequestLimit(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
+	t.Parallel()
+
+	etcd := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.MaxRequestBytes = 512 << 10 })
+	f := newFleet(t, etcd.Endpoints(), 0)
+	f.ttl = longTTL
+	f.ids = longIDs()[:80]
+
+	f.start("a", idleHandler, withoutLog)
+	f.awaitBalanced(1)
+
+	f.make("b", Fixed("other"), idleHandler, withoutLog).run()
+	require.True(t, f.awaitMembers(2).Members["b"].LacksMore)
 }

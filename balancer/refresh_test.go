@@ -3,6 +3,7 @@ package balancer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -191,5 +193,113 @@ func TestSource_DisjointListsNeedNoFurtherCalls(t *testing.T) {
 		calls.Store(0)
 		<-time.After(5 * time.Minute)
 		require.InDelta(t, 2*10, calls.Load(), 2)
+	})
+}
+
+// The call that a program has requested fails, or may not be made yet. It must not wait for the next interval.
+func TestRefresh_IsRepeatedUntilItSucceeds(t *testing.T) {
+	t.Parallel()
+
+	for _, fault := range []error{errBroken, tenure.RetryAfter(3*time.Second, errBroken)} {
+		inBubble(t, 1, func(t *testing.T, f *fleet) {
+			source := &failingSource{tenants: newChangingSource(f.ids)}
+			m := f.make("a", source.list, idleHandler, listEvery(time.Hour), withoutLog)
+			m.run()
+			f.awaitOwned("a", 1)
+
+			source.failFor(2*time.Second, fault)
+			source.tenants.set(numbered(2))
+			refreshed := time.Now()
+			m.Refresh()
+
+			f.awaitOwned("a", 2)
+			require.Less(t, time.Since(refreshed), 10*time.Second)
+		})
+	}
+}
+
+// Only its owner has heard of a new partition, and that stops while the source is down.
+func TestSource_FailedCallOfSuccessorIsRepeated(t *testing.T) {
+	simulate(t, 0, func(t *testing.T, f *fleet) {
+		source := &failingSource{tenants: newChangingSource(numbered(2))}
+		f.make("a", source.list, idleHandler, listEvery(time.Hour), withoutLog).run()
+		f.awaitOwned("a", 2)
+
+		source.tenants.set(numbered(4))
+		b := f.make("b", source.list, idleHandler)
+		b.run()
+		f.awaitOwned("b", 2)
+
+		source.failFor(8*time.Second, errBroken)
+		left := time.Now()
+		b.leave()
+
+		f.awaitOwned("a", 4)
+		require.Less(t, time.Since(left), 20*time.Second)
+	})
+}
+
+// failingSource lists its tenants, unless the test has broken it.
+type failingSource struct {
+	tenants *changingSource
+	fault   atomic.Pointer[error]
+}
+
+func (s *failingSource) failFor(length time.Duration, err error) {
+	s.fault.Store(&err)
+	time.AfterFunc(length, func() { s.fault.Store(nil) })
+}
+
+func (s *failingSource) list(ctx context.Context) ([]string, error) {
+	if err := s.fault.Load(); err != nil {
+		return nil, *err
+	}
+
+	return s.tenants.list(ctx)
+}
+
+// No member is told when departed partitions leave the list. If their records still named those, only the refreshed
+// member would get them when they return.
+func TestRefresh_OfOneMemberSharesReturningPartitions(t *testing.T) {
+	simulate(t, 12, func(_ *testing.T, f *fleet) {
+		tenants := newChangingSource(f.ids)
+		f.startRarelyListing(tenants.list, slowlyDrainingHandler)
+
+		tenants.set(f.ids[:3])
+		for _, m := range f.members {
+			m.Refresh()
+		}
+
+		<-time.After(time.Minute)
+		tenants.set(f.ids)
+		f.members[0].Refresh()
+		f.awaitBalanced(3)
+	})
+}
+
+// A new partition may be offered to the members of all other zones first. They must not each wait for their source.
+func TestSource_OtherZonesDoNotDelayNewPartition(t *testing.T) {
+	simulate(t, 0, func(t *testing.T, f *fleet) {
+		// The last zone has the most partitions, and a call of any source takes a second.
+		var last *changingSource
+		for zone := range 5 {
+			devices := newChangingSource([]string{fmt.Sprint(zone)})
+			last = devices
+
+			f.make(memberName(zone), func(ctx context.Context) ([]string, error) {
+				<-time.After(time.Second)
+				return devices.list(ctx)
+			}, idleHandler).run()
+		}
+
+		last.set([]string{"4", "4a"})
+		<-time.After(75 * time.Second)
+
+		last.set([]string{"4", "4a", "new"})
+		refreshed := time.Now()
+		f.members[4].Refresh()
+
+		f.awaitOwned(memberName(4), 3)
+		require.Less(t, time.Since(refreshed), 2*time.Second)
 	})
 }

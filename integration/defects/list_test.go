@@ -32,6 +32,18 @@ func lists() []Defect {
 		{"A member follows only the head of its assignment", []build.Edit{
 			edit(groups, "assignment.go", `if head.Pages > 0 {`, `if head.Pages < 0 {`),
 		}, simulation},
+		{"A member keeps its copy of the pages after a restore that it has not noticed", []build.Edit{
+			edit(paged, "reader.go", `clientv3.WithRev(r.revision), `, ``),
+		}, Finder{"balancer", "TestPages_CopiesDoNotOutliveRestore"}},
+		{"The planner prunes from a view that lacks a lost event", []build.Edit{
+			edit(planner, "state.go", `p.viewIsRead = false`, `p.viewIsRead = true`),
+		}, Finder{"balancer", "TestPrune_OverwritesNoPageFromLostEvent"}},
+		{"A requested call of the source is not repeated if it fails", []build.Edit{
+			edit("balancer", "source.go", `if isOwed {`, `if isOwed && err == nil {`),
+		}, Finder{"balancer", "TestSource_FailedCallOfSuccessorIsRepeated"}},
+		{"A member keeps lacking partitions that have left the list", []build.Edit{
+			edit("balancer", "listing.go", `l.reviewAt = time.Now().Add(pause)`, `_ = pause`),
+		}, Finder{"balancer", "TestRefresh_OfOneMemberSharesReturningPartitions"}},
 		{"Each change of a list rewrites all assignments", []build.Edit{
 			edit(planner, "difference.go", `previous.Digest = next.Digest`, `_ = next.Digest`),
 		}, Finder{"balancer", "TestPages_ChangeRewritesOnlyItsOwn"}},

@@ -11,8 +11,8 @@ import (
 )
 
 // Prune removes those of the departed partitions from the group's list that have no owner, and returns them. It returns
-// none if the list has changed since the view, or the plan changes meanwhile. departed must be in byte order, in the
-// view's list, and in no assignment.
+// none if the list has changed since the view, or the plan changes meanwhile. The view must come from [Reader.Read].
+// departed must be in byte order, in its list, and in no assignment.
 //
 // Errors: [ErrTooManyPartitions]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]; [tenure.ErrNoSpace].
 func (p *Planner) Prune(ctx context.Context, view *Reader, departed []string) (removed []string, _ error) {

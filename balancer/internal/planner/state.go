@@ -123,6 +123,7 @@ func (p *planner) updateView(ctx context.Context, by trigger) ([]groups.Change, 
 	began := time.Now()
 	if by == byWatch && began.Sub(p.viewReadAt) < planEvery {
 		if changes, ok := p.view.CatchUp(); ok {
+			p.viewIsRead = false
 			return changes, nil
 		}
 	}
@@ -133,6 +134,7 @@ func (p *planner) updateView(ctx context.Context, by trigger) ([]groups.Change, 
 	}
 
 	p.viewReadAt = time.Now()
+	p.viewIsRead = true
 	p.readLatency = max(p.readLatency/2, p.viewReadAt.Sub(began))
 
 	return changes, nil

@@ -2,7 +2,9 @@ package paged
 
 import (
 	"context"
+	"errors"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/internal/session"
@@ -44,7 +46,19 @@ func (r *Reader) Read(ctx context.Context) (changed bool, err error) {
 		response, err := r.session.Txn.Commit(ctx, nil, []clientv3.Op{
 			clientv3.OpGet(r.key, newer),
 			clientv3.OpGet(r.key+"/", clientv3.WithPrefix(), clientv3.WithLimit(MaxPages), newer),
+
+			// After a restore, records can differ too, and the session may not have noticed. This read then fails, because
+			// a restore marks all earlier revisions as compacted, or has not reached ours.
+			clientv3.OpGet(r.key, clientv3.WithRev(r.revision), clientv3.WithCountOnly()),
 		}, nil)
+
+		isListing := r.revision == 0
+		mayBeRestored := errors.Is(err, rpctypes.ErrCompacted) || errors.Is(err, rpctypes.ErrFutureRev)
+		if mayBeRestored && !isListing {
+			r.revision = 0
+			continue
+		}
+
 		if err != nil {
 			return false, err
 		}
@@ -52,8 +66,7 @@ func (r *Reader) Read(ctx context.Context) (changed bool, err error) {
 		head := (*clientv3.GetResponse)(response.Responses[0].GetResponseRange())
 		pages := (*clientv3.GetResponse)(response.Responses[1].GetResponseRange())
 
-		isListing := r.revision == 0
-		if !isListing && !r.explains(head, pages, response.Revision) {
+		if !isListing && !r.explains(head, pages) {
 			r.revision = 0
 			continue
 		}
@@ -72,7 +85,7 @@ func (r *Reader) Read(ctx context.Context) (changed bool, err error) {
 
 // explains reports whether the records that were put since the previous read are all that has changed. The responses
 // omit deletions, but count all records in their ranges.
-func (r *Reader) explains(head, pages *clientv3.GetResponse, revision int64) bool {
+func (r *Reader) explains(head, pages *clientv3.GetResponse) bool {
 	count := int64(len(r.keys))
 	for _, kv := range pages.Kvs {
 		if !r.keys[string(kv.Key)] {
@@ -80,10 +93,9 @@ func (r *Reader) explains(head, pages *clientv3.GetResponse, revision int64) boo
 		}
 	}
 
-	isRestored := revision < r.revision
 	hasLostHead := r.Records.Head != nil && head.Count == 0
 
-	return count == pages.Count && !hasLostHead && !isRestored
+	return count == pages.Count && !hasLostHead
 }
 
 func (r *Reader) apply(head, pages *clientv3.GetResponse) {
