@@ -15,9 +15,9 @@ const deleteHelp = `Delete the checkpoints of partitions. Their next owners trea
 "tenure consume" starts at --from, and a part of a job starts over, even if it is done.
 
 A partition that no member lists anymore keeps its checkpoint, in case it comes back. --removed
-deletes all of those, unless they are paused or pinned. After a deploy, wait for a minute first. It
-follows the members that have run last, so do not use it if some are missing, or if their source
-omits partitions by mistake.
+deletes all of those, unless they are paused or pinned. After a deploy or an outage of etcd, wait for
+a minute first. It follows the members that have run last, so do not use it if some are missing, or
+if their source omits partitions by mistake.
 ` + rewriteHelp
 
 func checkpointDeleteCommand(a *cli.App) *cobra.Command {

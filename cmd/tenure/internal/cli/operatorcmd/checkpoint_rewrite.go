@@ -261,9 +261,9 @@ func explainRewrite(err error, onlyClients bool) error {
 			"until their leases have expired, after 10 s by default.")}
 	case isOwned:
 		ids := lists.Map(owned.Ownerships, func(o tenure.Ownership) string { return o.PartitionID })
-		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Run(
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advisePause(
 			"Take them from their owners with --force, or pause them first (an Event Hubs SDK client must be stopped):",
-			"tenure partition pause", slices.Insert(ids, 0, owned.Ownerships[0].Group.String())...)}
+			owned.Ownerships[0].Group, ids)}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
 			Do: advice.Text("Keep the lines that it has printed, which undo its changes. Review the checkpoints and run " +
@@ -271,6 +271,16 @@ func explainRewrite(err error, onlyClients bool) error {
 	}
 
 	return err
+}
+
+// advisePause returns the advice to pause partitions. It pauses all if a command line has no room for their IDs.
+func advisePause(text string, group tenure.Group, ids []string) advice.Advice {
+	const maxNamed = 1000
+	if len(ids) > maxNamed {
+		return advice.Run(text, "tenure partition pause", group.String()).With("--all")
+	}
+
+	return advice.Run(text, "tenure partition pause", slices.Insert(ids, 0, group.String())...)
 }
 
 // printPlan prints the changes for --dry-run.
@@ -361,8 +371,7 @@ func (s *groupScope) write(r rewrite) error {
 		if races++; races == maxRaces {
 			ids := lists.Map(r.targets, func(t target) string { return t.Checkpoint.PartitionID })
 			return &problem.Error{What: "the owners store checkpoints faster than the command can change them", Err: err,
-				Do: advice.Run("Pause these partitions, run the command again for them, and resume them:",
-					"tenure partition pause", slices.Insert(ids, 0, s.group.String())...)}
+				Do: advisePause("Pause these partitions, run the command again for them, and resume them:", s.group, ids)}
 		}
 
 		if err := s.deriveAgain(&r); err != nil {
