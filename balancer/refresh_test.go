@@ -221,13 +221,16 @@ func TestRefresh_IsRepeatedUntilItSucceeds(t *testing.T) {
 // Only its owner has heard of a new partition, and that stops while the source is down.
 func TestSource_FailedCallOfSuccessorIsRepeated(t *testing.T) {
 	simulate(t, 0, func(t *testing.T, f *fleet) {
-		source := &failingSource{tenants: newChangingSource(numbered(2))}
+		source := &failingSource{tenants: newChangingSource(numbered(3))}
 		f.make("a", source.list, idleHandler, listEvery(time.Hour), withoutLog).run()
-		f.awaitOwned("a", 2)
+		f.awaitOwned("a", 3)
 
-		source.tenants.set(numbered(4))
 		b := f.make("b", source.list, idleHandler)
 		b.run()
+		f.awaitOwned("b", 1)
+
+		source.tenants.set(numbered(4))
+		b.Refresh()
 		f.awaitOwned("b", 2)
 
 		source.failFor(8*time.Second, errBroken)
