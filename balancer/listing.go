@@ -46,7 +46,7 @@ type listing struct {
 	isStale   bool       // the next step must check whether a sync is due
 	mustSync  bool       // one is due, even if its input is as before
 	mayLack   bool       // it may add to the stated lacks, see syncAfterCall
-	reviewAt  time.Time  // when one is due because the member lacks partitions, or zero
+	reviewAt  time.Time  // when one is due because the member lacks partitions, or the last has failed
 	compared  comparison // the input of the latest one
 	coveredBy string     // see syncResult
 	stated    statement  // what the member's record says
@@ -192,35 +192,36 @@ func (l *listing) assignmentChanged(before, next *assigned) {
 		l.syncSoon()
 	}
 
-	// A member that lists only a part of the group by design is probably not meant. If each of those waited for its
-	// source, one after the other, a new partition would take long to reach one that lists it.
-	listsOnlyPart := len(l.stated.lacks) > len(l.known)/2
-
+	// If the stream has grown and another member has noticed first, our list is only outdated. So call the source before
+	// we tell the planner that we lack these partitions.
 	for _, id := range without(next.Partitions, l.known) {
-		if before.has(id) || contains(l.stated.lacks, id) {
-			continue
-		}
-
-		// If the stream has grown and another member has noticed first, our list is only outdated.
-		l.refresh()
-
-		if listsOnlyPart {
-			l.syncAfterCall()
-		} else {
+		if !before.has(id) {
 			l.awaited[id] = time.Now()
+			l.refresh()
 		}
 	}
 }
 
-// sourceHungAfter is how long a member waits for its source before it states that it lacks new partitions. If the
-// source is only slow, they then move away and back.
-const sourceHungAfter = 5 * time.Second
+const (
+	// sourceHungAfter is how long a member waits for its source before it states that it lacks new partitions. If the
+	// source is only slow, they then move away and back.
+	sourceHungAfter = 5 * time.Second
+
+	// shortSourceWait replaces it for a member that lists only a part of the group by design, and so is probably not
+	// meant. A new partition may be offered to all such members, one after the other.
+	shortSourceWait = 200 * time.Millisecond
+)
 
 // endLongWaits stops waiting for a source that hangs. Otherwise the awaited partitions would be unowned until it
 // returns.
 func (l *listing) endLongWaits(now time.Time) {
+	wait := sourceHungAfter
+	if len(l.stated.lacks) > len(l.known)/2 {
+		wait = shortSourceWait
+	}
+
 	for id, assignedAt := range l.awaited {
-		if limit := assignedAt.Add(sourceHungAfter); now.Before(limit) {
+		if limit := assignedAt.Add(wait); now.Before(limit) {
 			l.loop.wakeBy(limit)
 		} else {
 			delete(l.awaited, id)

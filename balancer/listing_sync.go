@@ -141,9 +141,9 @@ func (l *listing) synced(result syncResult, err error) {
 	}
 
 	if err != nil {
-		l.syncAfterCall()
+		l.mayLack = true
 		l.isStale = false
-		l.loop.postAfter(time.Until(l.syncTask.notBefore), compareDueMsg{})
+		l.reviewAt = l.syncTask.notBefore
 
 		return
 	}

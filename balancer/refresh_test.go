@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -303,6 +305,78 @@ func TestSource_OtherZonesDoNotDelayNewPartition(t *testing.T) {
 		f.members[4].Refresh()
 
 		f.awaitOwned(memberName(4), 3)
-		require.Less(t, time.Since(refreshed), 2*time.Second)
+		require.Less(t, time.Since(refreshed), 2500*time.Millisecond)
+	})
+}
+
+// A partition has left the list, and a member withdraws it from its record. Before etcd's response arrives, the
+// partition returns, and is assigned to that member.
+func TestSource_IsCalledForPartitionThatWasJustLacked(t *testing.T) {
+	simulate(t, 4, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+
+		var hasLacked atomic.Bool
+		withdrawn := make(chan struct{})
+		client := f.connect(afterEachRequest(func(request any) {
+			put := findPut(request, f.key("member", "b"))
+			if strings.Contains(string(put.GetValue()), `"lacks"`) {
+				hasLacked.Store(true)
+			} else if put != nil && hasLacked.Swap(false) {
+				close(withdrawn)
+				<-time.After(400 * time.Millisecond)
+			}
+		}))
+
+		// The other member has no room for a third partition.
+		tenants := newChangingSource(f.ids)
+		a := f.make("a", tenants.list, idleHandler, listEvery(time.Hour), func(o *Options) { o.Capacity = 2 })
+		b := f.makeWith(client, "b", tenants.list, idleHandler, listEvery(time.Hour))
+		a.run()
+		b.run()
+
+		departed := sortedPartitionsOf(f.awaitBalanced(2), "b")[:1]
+		tenants.set(without(f.ids, departed))
+		a.Refresh()
+		b.Refresh()
+
+		receive(t, withdrawn, "b no longer lacks the partition")
+		tenants.set(f.ids)
+		a.Refresh()
+		f.awaitBalanced(2)
+	})
+}
+
+// Each call of the source leads to a sync. If that fails, it must not start a further series of retries.
+func TestRefresh_DoesNotMultiplyFailingSyncs(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		var isDenied atomic.Bool
+		var denials atomic.Int64
+		client := f.connect(beforeEachRequest(func(request any) error {
+			if isDenied.Load() && findPut(request, f.key("control", "partitions")) != nil {
+				denials.Add(1)
+				return rpctypes.ErrGRPCPermissionDenied
+			}
+
+			return nil
+		}))
+
+		tenants := newChangingSource(f.ids)
+		m := f.makeWith(client, "a", tenants.list, idleHandler, withoutLog)
+		m.run()
+		f.awaitOwned("a", 1)
+
+		isDenied.Store(true)
+		tenants.set(numbered(2))
+		for range 120 {
+			m.Refresh()
+			<-time.After(time.Second)
+		}
+
+		require.Less(t, denials.Load(), int64(150))
+
+		isDenied.Store(false)
+		allowed := time.Now()
+		f.awaitOwned("a", 2)
+		require.Less(t, time.Since(allowed), maxTaskPause+time.Second)
 	})
 }

@@ -56,6 +56,21 @@ func beforeEachRequest(inspect func(request any) error) func(*clientv3.Config) {
 	}
 }
 
+// afterEachRequest makes a client call inspect with a unary request, before it returns the response.
+func afterEachRequest(inspect func(request any)) func(*clientv3.Config) {
+	intercept := func(
+		ctx context.Context, method string, request, response any, conn *grpc.ClientConn, send grpc.UnaryInvoker,
+		options ...grpc.CallOption,
+	) error {
+		defer inspect(request)
+		return send(ctx, method, request, response, conn, options...)
+	}
+
+	return func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(intercept))
+	}
+}
+
 // pinTo pins a partition to a member, as an operator does.
 func (f *fleet) pinTo(owner, partition string) {
 	f.t.Helper()
