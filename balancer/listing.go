@@ -20,8 +20,8 @@ import (
 // group's list with the result. source.go has the calls, and listing_sync.go the sync.
 //
 // No member is told when the list of a stream changes. If all called their sources then, one would find the next
-// change, and they would never rest. So a member syncs after each of its own calls, and calls early only if it is
-// assigned a partition that it does not list.
+// change, and they would never rest. So a member syncs after each of its own calls, and the group makes it call
+// early only by assigning it a partition that it does not list.
 type listing struct {
 	// Any goroutine may use these.
 	env        *env

@@ -3,8 +3,8 @@ package balancer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -288,7 +288,7 @@ func TestSource_OtherZonesDoNotDelayNewPartition(t *testing.T) {
 		// The last zone has the most partitions, and a call of any source takes a second.
 		var last *changingSource
 		for zone := range 5 {
-			devices := newChangingSource([]string{fmt.Sprint(zone)})
+			devices := newChangingSource([]string{strconv.Itoa(zone)})
 			last = devices
 
 			f.make(memberName(zone), func(ctx context.Context) ([]string, error) {
@@ -323,7 +323,7 @@ func TestSource_IsCalledForPartitionThatWasJustLacked(t *testing.T) {
 				hasLacked.Store(true)
 			} else if put != nil && hasLacked.Swap(false) {
 				close(withdrawn)
-				<-time.After(400 * time.Millisecond)
+				<-time.After(time.Second)
 			}
 		}))
 
@@ -335,6 +335,8 @@ func TestSource_IsCalledForPartitionThatWasJustLacked(t *testing.T) {
 		b.run()
 
 		departed := sortedPartitionsOf(f.awaitBalanced(2), "b")[:1]
+		<-time.After(2 * time.Minute) // Until then, the planner would keep it in the list.
+
 		tenants.set(without(f.ids, departed))
 		a.Refresh()
 		b.Refresh()

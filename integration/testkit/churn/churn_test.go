@@ -53,7 +53,7 @@ func simulate(t *testing.T, tenants int, test func(*testing.T, *service)) {
 	})
 }
 
-// Five rooms open each second, and five close. Each call of the source finds some, which must not lead to the next call.
+// Five rooms open each second, and five close. Each call of the source finds some, which must not cause the next.
 func TestChangingList_DoesNotFloodSource(t *testing.T) {
 	simulate(t, 120, func(t *testing.T, s *service) {
 		s.startSettled(6)
