@@ -261,9 +261,11 @@ func explainRewrite(err error, onlyClients bool) error {
 			"until their leases have expired, after 10 s by default.")}
 	case isOwned:
 		ids := lists.Map(owned.Ownerships, func(o tenure.Ownership) string { return o.PartitionID })
-		return &problem.Error{What: "nothing was changed", Err: err, Do: advisePause(
+		operands, flags := pauseArguments(owned.Ownerships[0].Group, ids)
+
+		return &problem.Error{What: "nothing was changed", Err: err, Do: advice.Run(
 			"Take them from their owners with --force, or pause them first (an Event Hubs SDK client must be stopped):",
-			owned.Ownerships[0].Group, ids)}
+			"tenure partition pause", operands...).With(flags...)}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
 			Do: advice.Text("Keep the lines that it has printed, which undo its changes. Review the checkpoints and run " +
@@ -273,14 +275,14 @@ func explainRewrite(err error, onlyClients bool) error {
 	return err
 }
 
-// advisePause returns the advice to pause partitions. It pauses all if a command line has no room for their IDs.
-func advisePause(text string, group tenure.Group, ids []string) advice.Advice {
+// pauseArguments returns the arguments that pause partitions. They pause all if a command line has no room for the IDs.
+func pauseArguments(group tenure.Group, ids []string) (operands, flags []string) {
 	const maxNamed = 1000
 	if len(ids) > maxNamed {
-		return advice.Run(text, "tenure partition pause", group.String()).With("--all")
+		return []string{group.String()}, []string{"--all"}
 	}
 
-	return advice.Run(text, "tenure partition pause", slices.Insert(ids, 0, group.String())...)
+	return slices.Insert(ids, 0, group.String()), nil
 }
 
 // printPlan prints the changes for --dry-run.
@@ -370,8 +372,11 @@ func (s *groupScope) write(r rewrite) error {
 		r.targets = lists.Filter(r.targets, func(t target) bool { return !isWritten[t.Checkpoint.PartitionID] })
 		if races++; races == maxRaces {
 			ids := lists.Map(r.targets, func(t target) string { return t.Checkpoint.PartitionID })
+			operands, flags := pauseArguments(s.group, ids)
+
 			return &problem.Error{What: "the owners store checkpoints faster than the command can change them", Err: err,
-				Do: advisePause("Pause these partitions, run the command again for them, and resume them:", s.group, ids)}
+				Do: advice.Run("Pause these partitions, run the command again for them, and resume them:",
+					"tenure partition pause", operands...).With(flags...)}
 		}
 
 		if err := s.deriveAgain(&r); err != nil {

@@ -6,19 +6,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // With 100,000 UUIDs, the command would be 3.7 MB long.
-func TestAdvisePause_NamesNoLongList(t *testing.T) {
+func TestPauseArguments_NameNoLongList(t *testing.T) {
 	t.Parallel()
 
-	group := tenure.NewGroup("tenants", "sync")
-	pause := func(operands ...string) advice.Advice {
-		return advice.Run("Pause:", "tenure partition pause", append([]string{group.String()}, operands...)...)
-	}
-
-	require.Equal(t, pause("0", "1"), advisePause("Pause:", group, []string{"0", "1"}))
-	require.Equal(t, pause().With("--all"), advisePause("Pause:", group, harness.Partitions(2000)))
+	operands, flags := pauseArguments(tenure.NewGroup("tenants", "sync"), harness.Partitions(2000))
+	require.Equal(t, []string{"local/tenants/sync"}, operands)
+	require.Equal(t, []string{"--all"}, flags)
 }
