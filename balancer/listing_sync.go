@@ -198,9 +198,12 @@ func (l *listing) lacking(listed []string, in syncInput) []string {
 		return nil
 	}
 
+	// If we kept only the lacks that had room in the record, they would fit, and look complete.
+	mayLack := in.mayLack || in.stated.lacksMore
+
 	return slices.DeleteFunc(without(listed, in.known), func(id string) bool {
 		_, isAwaited := in.awaited[id]
-		mustCallFirst := isAwaited || !in.mayLack
+		mustCallFirst := isAwaited || !mayLack
 
 		return mustCallFirst && !contains(in.stated.lacks, id)
 	})

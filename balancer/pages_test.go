@@ -240,7 +240,8 @@ func TestLists_VeryWrongOneStopsNoPartition(t *testing.T) {
 		f.make("b", func(context.Context) ([]string, error) { return f.ids[:1], nil }, idleHandler, withoutLog).run()
 		require.True(t, f.awaitMembers(2).Members["b"].LacksMore)
 
-		<-time.After(10 * time.Second)
+		// The member reviews its lacks several times.
+		<-time.After(20 * time.Second)
 		require.Empty(t, f.history(before.Revision))
 	})
 }
