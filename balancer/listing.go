@@ -187,8 +187,9 @@ func (l *listing) assignmentChanged(before, next *assigned) {
 		return
 	}
 
-	// The list may have been created or changed since firstLacks has read it.
-	if !before.known && next.Digest != l.digest {
+	// The list has changed. If the member was away, a partition that only it lists may have left it. We do not sync after
+	// each lost lease instead: a quick read would make the claims of a recovering fleet too large, see claimPacing.
+	if next.Digest != before.Digest && next.Digest != l.digest {
 		l.syncSoon()
 	}
 
