@@ -66,7 +66,8 @@ func (g *group) pagesChangeWithHead(events []*clientv3.Event) {
 
 	for _, key := range keys {
 		if pages := filter(g.keys(key+"/"), isPage); len(pages) > 0 {
-			g.expectf(len(pages) == decode[pagedRecord](g.records[key]).Pages, "%s is %s, but has %v", key, g.records[key], pages)
+			head := g.records[key]
+			g.expectf(len(pages) == decode[pagedRecord](head).Pages, "%s is %s, but has %v", key, head, pages)
 		}
 	}
 }
