@@ -21,7 +21,9 @@ import (
 type statement struct {
 	lacks     []string
 	lacksMore bool
+	dropped   string
 	overdue   []string
+	source    sourceVerdict
 
 	// isUncertain means that a write has failed, so the record may have this statement or an earlier one.
 	isUncertain bool
@@ -34,9 +36,15 @@ const maxLacksBytes = 1_500_000
 //
 // All members omit the last ones. So if a source drops very many partitions, all lack the same first ones, which then
 // leave the list and make room for the next.
-func (l *listing) newStatement(lacking, overdue []string) statement {
-	s := statement{lacks: lacking, overdue: overdue}
-	for size := len(record.Encode(s.lacks)); size > maxLacksBytes; size = len(record.Encode(s.lacks)) {
+func (l *listing) newStatement(lacking []string, in syncInput) statement {
+	s := statement{
+		lacks:   lacking,
+		dropped: groups.EncodeDropped(lacking, in.dropped.has),
+		overdue: in.overdue,
+		source:  in.compared.source,
+	}
+
+	for size := s.lacksBytes(); size > maxLacksBytes; size = s.lacksBytes() {
 		s = s.withFirstLacks(len(s.lacks) * maxLacksBytes / size)
 	}
 
@@ -49,8 +57,11 @@ func (l *listing) newStatement(lacking, overdue []string) statement {
 	return s
 }
 
+func (s statement) lacksBytes() int { return len(record.Encode(s.lacks)) + len(s.dropped) }
+
 func (s statement) withFirstLacks(n int) statement {
 	s.lacks = s.lacks[:n]
+	s.dropped = s.dropped[:min(n, len(s.dropped))]
 	s.lacksMore = true
 
 	return s
@@ -58,15 +69,18 @@ func (s statement) withFirstLacks(n int) statement {
 
 func (s statement) equal(other statement) bool {
 	isCertain := !s.isUncertain && !other.isUncertain
-	hasSameLacks := slices.Equal(s.lacks, other.lacks) && s.lacksMore == other.lacksMore
+	hasSameLacks := slices.Equal(s.lacks, other.lacks) && s.lacksMore == other.lacksMore && s.dropped == other.dropped
 
-	return isCertain && hasSameLacks && slices.Equal(s.overdue, other.overdue)
+	return isCertain && hasSameLacks && slices.Equal(s.overdue, other.overdue) && s.source == other.source
 }
 
 func (s statement) applyTo(record *groups.MemberRecord) {
 	record.Lacks = s.lacks
 	record.LacksMore = s.lacksMore
+	record.Dropped = s.dropped
 	record.Overdue = s.overdue
+	record.SourceFails = s.source.fails
+	record.InvalidIDs = s.source.invalidIDs
 }
 
 // write calls put with the statement, and returns what the member's record then says.
@@ -87,6 +101,7 @@ func (s statement) write(put func(statement) error) (statement, error) {
 type syncInput struct {
 	compared comparison
 	known    []string
+	dropped  droppedSet
 	awaited  map[string]time.Time
 	mayLack  bool
 	overdue  []string
@@ -97,7 +112,10 @@ type syncInput struct {
 type syncResult struct {
 	compared comparison
 	stated   statement
-	listed   int // the size of the group's list
+	dropped  droppedSet // as in its input
+	listed   int        // the size of the group's list
+
+	isLeftOut bool // see listing
 
 	// coveredBy is the digest of a job's list if that had all known parts, and otherwise empty.
 	coveredBy string
@@ -108,6 +126,7 @@ func (l *listing) startSync(ctx context.Context, member *membership, compared co
 	in := syncInput{
 		compared: compared,
 		known:    l.known,
+		dropped:  l.dropped.unexpired(),
 		awaited:  maps.Clone(l.awaited),
 		mayLack:  l.mayLack,
 		overdue:  overdue,
@@ -150,6 +169,8 @@ func (l *listing) synced(result syncResult, err error) {
 
 	l.compared = result.compared
 	l.coveredBy = result.coveredBy
+	l.setLeftOut(result.isLeftOut)
+	l.dropped.stated(result.dropped, l.env.options)
 
 	// The input may have changed while the request was in flight.
 	l.compareSoon()
@@ -157,7 +178,7 @@ func (l *listing) synced(result syncResult, err error) {
 
 // sync reads the group's list, updates the member's record, and adds the known partitions. It runs outside the loop.
 func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (syncResult, error) {
-	result := syncResult{compared: in.compared, stated: in.stated}
+	result := syncResult{compared: in.compared, stated: in.stated, dropped: in.dropped}
 
 	listed, err := l.group.ReadExpecting(ctx, in.known, in.compared.own)
 	if errors.Is(err, tenure.ErrCorruptRecord) {
@@ -172,7 +193,7 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 
 	result.listed = len(listed)
 
-	if next := l.newStatement(l.lacking(listed, in), in.overdue); !next.equal(in.stated) {
+	if next := l.newStatement(l.lacking(listed, in), in); !next.equal(in.stated) {
 		if len(in.stated.lacks) == 0 {
 			l.logLacking(next.lacks)
 		}
@@ -181,6 +202,10 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 		if err != nil {
 			return result, err
 		}
+	}
+
+	if result.isLeftOut, err = l.readIsLeftOut(ctx, in.known, result.stated.lacks); err != nil {
+		return result, err
 	}
 
 	more := without(in.known, listed)

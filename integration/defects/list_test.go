@@ -27,7 +27,7 @@ func lists() []Defect {
 			edit(groups, "list.go", `head.Partial = c.from.ids == nil`, `head.Partial = false`),
 		}, Finder{groups, "TestList_NewOneAppearsOnlyWhenComplete"}},
 		{"A late copy of a write replaces a page of the list", []build.Edit{
-			edit(groups, "list.go", `txn.Unchanged(key, revision)`, `txn.NotPutSince(key, revision+1000)`),
+			edit(groups, "paged_sets.go", `txn.Unchanged(c.key, revision)`, `txn.NotPutSince(c.key, revision+1000)`),
 		}, Finder{groups, "TestList_RejectsLateCopies"}},
 		{"A member follows only the head of its assignment", []build.Edit{
 			edit(groups, "assignment.go", `if head.Pages > 0 {`, `if head.Pages < 0 {`),
@@ -39,7 +39,7 @@ func lists() []Defect {
 			edit(planner, "state.go", `p.viewIsRead = false`, `p.viewIsRead = true`),
 		}, Finder{"balancer", "TestPrune_OverwritesNoPageFromLostEvent"}},
 		{"A requested call of the source is not repeated if it fails", []build.Edit{
-			edit("balancer", "source.go", `if isOwed {`, `if isOwed && err == nil {`),
+			edit("balancer", "source.go", `if isOwed {`, `if isOwed && result.err == nil {`),
 		}, Finder{"balancer", "TestSource_FailedCallOfSuccessorIsRepeated"}},
 		{"A member keeps lacking partitions that have left the list", []build.Edit{
 			edit("balancer", "listing.go", `l.reviewAt = time.Now().Add(pause)`, `_ = pause`),

@@ -10,7 +10,10 @@ import (
 
 // The model reads paged sets as docs/wire-format.md describes them, without the product's code.
 
-const listKey = "control/partitions"
+const (
+	listKey      = "control/partitions"
+	abandonedKey = "control/abandoned"
+)
 
 // pagedRecord is a head or a page.
 type pagedRecord struct {
@@ -20,7 +23,9 @@ type pagedRecord struct {
 }
 
 func isPage(key string) bool {
-	isOfSet := strings.HasPrefix(key, "assignment/") || strings.HasPrefix(key, listKey+"/")
+	isOfControl := strings.HasPrefix(key, listKey+"/") || strings.HasPrefix(key, abandonedKey+"/")
+	isOfSet := strings.HasPrefix(key, "assignment/") || isOfControl
+
 	return isOfSet && strings.Count(key, "/") == 2
 }
 

@@ -3,13 +3,11 @@ package groups
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/groups/paged"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -95,52 +93,27 @@ type listChange struct {
 	conditions []clientv3.Cmp
 }
 
-// changeList writes a change, in as many transactions as the server's limits require. It stops and returns false if the
-// list is no longer the one that the change starts from, or a condition fails. Earlier transactions then stay applied.
+// changeList writes a change. For its results, see changeSet.
 func (s *Store) changeList(ctx context.Context, group tenure.Group, c listChange) (isComplete bool, _ error) {
-	edit, err := c.from.set.Edit(paged.Page{Partitions: c.to}, c.size)
-	if err != nil {
-		return false, fmt.Errorf("%w: %w", ErrTooManyPartitions, err)
-	}
-
-	key := s.Session.Keys.Control(group, controlPartitions)
-	revision := c.from.revision
-
-	for done := 0; done < edit.Steps(); {
-		// If two members added different partitions to the same page, the second put would drop the first one's. So each
-		// transaction requires that the head is unchanged. It also puts the head, so a delayed copy of it fails.
-		steps := min(edit.Steps()-done, edit.StepsPerWrite())
-		n, response, err := s.Session.Txn.CommitSome(ctx, steps, func(n int) txn.Cond {
-			after := edit.After(done + n)
+	return s.changeSet(ctx, setChange{
+		key:        s.Session.Keys.Control(group, controlPartitions),
+		from:       c.from.set,
+		revision:   c.from.revision,
+		to:         c.to,
+		size:       c.size,
+		conditions: c.conditions,
+		encodeHead: func(after paged.Set, isLast bool) []byte {
 			head := listHead{Partitions: after.Head.Partitions, Pages: len(after.Pages)}
 
-			if done+n < edit.Steps() {
+			if !isLast {
 				head.Partial = c.from.ids == nil
 			} else if head.Pages > 0 {
 				head.Digest = DigestPartitions(c.to)
 			}
 
-			putHead := clientv3.OpPut(key, string(record.Encode(head)))
-
-			return txn.Cond{
-				If:   append([]clientv3.Cmp{txn.Unchanged(key, revision)}, c.conditions...),
-				Then: append(s.Session.Txn.Limits.Nest(edit.Ops(key, done, done+n)), putHead),
-			}
-		})
-
-		switch {
-		case etcdrpc.TooLarge(err):
-			return false, fmt.Errorf("%w: %d partitions need %d bytes; use fewer or shorter IDs, or several groups: %w",
-				ErrTooManyPartitions, len(c.to), len(EncodePartitions(c.to)), err)
-		case err != nil || !response.Succeeded:
-			return false, err
-		}
-
-		done += n
-		revision = response.Revision
-	}
-
-	return true, nil
+			return record.Encode(head)
+		},
+	})
 }
 
 // List reads and changes a group's list of partitions. It keeps a copy, so that a read transfers only the pages that

@@ -252,9 +252,9 @@ func TestPrune_YieldsToKeep(t *testing.T) {
 
 		require.NoError(t, g.newList().Keep(t.Context(), letters("b")))
 
-		removed, err := planner.Prune(t.Context(), view, letters("b"))
+		isRemoved, err := planner.Prune(t.Context(), view, letters("b"))
 		require.NoError(t, err)
-		require.Empty(t, removed)
+		require.False(t, isRemoved)
 		g.requireList("abc")
 	})
 }

@@ -10,37 +10,30 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// Prune removes those of the departed partitions from the group's list that have no owner, and returns them. It returns
-// none if the list has changed since the view, or the plan changes meanwhile. The view must come from [Reader.Read].
-// departed must be in byte order, in its list, and in no assignment.
+// Prune removes departed partitions from the group's list. It returns false if the list has changed since the view, or
+// the plan changes meanwhile. The view must come from [Reader.Read]. departed must be in byte order, in no assignment,
+// and [Planner.Unowned].
 //
 // Errors: [ErrTooManyPartitions]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]; [tenure.ErrNoSpace].
-func (p *Planner) Prune(ctx context.Context, view *Reader, departed []string) (removed []string, _ error) {
-	unowned, err := p.unowned(ctx, departed)
-	if err != nil || len(unowned) == 0 {
-		return nil, err
-	}
-
+func (p *Planner) Prune(ctx context.Context, view *Reader, departed []string) (isComplete bool, _ error) {
 	left := slices.DeleteFunc(slices.Clone(view.list.ids), func(id string) bool {
-		_, isRemoved := slices.BinarySearch(unowned, id)
+		_, isRemoved := slices.BinarySearch(departed, id)
 		return isRemoved
 	})
 
 	// If this request is delayed, and a later plan assigns one of the partitions again, we would stop it.
-	isSamePlan := txn.Unchanged(p.key, p.fence)
-
-	isComplete, err := p.store.changeList(ctx, p.group, listChange{
-		from: view.list, to: left, size: p.PageSize, conditions: []clientv3.Cmp{isSamePlan},
+	return p.store.changeList(ctx, p.group, listChange{
+		from: view.list, to: left, size: p.PageSize, conditions: []clientv3.Cmp{p.isSamePlan()},
 	})
-	if !isComplete {
-		return nil, err
-	}
-
-	return unowned, nil
 }
 
-// unowned returns those of the partitions that have no owner. A corrupt ownership has none.
-func (p *Planner) unowned(ctx context.Context, ids []string) ([]string, error) {
+// isSamePlan fails after this planner's next plan, or once another has taken over.
+func (p *Planner) isSamePlan() clientv3.Cmp { return txn.Unchanged(p.key, p.fence) }
+
+// Unowned returns those of the partitions that have no owner. A corrupt ownership has none.
+//
+// Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
+func (p *Planner) Unowned(ctx context.Context, ids []string) ([]string, error) {
 	// All ownerships together are several times as long as the list, so read only these.
 	reads := make([]txn.Cond, len(ids))
 	for i, id := range ids {
