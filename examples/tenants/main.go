@@ -49,7 +49,7 @@ func run(ctx context.Context) error {
 	defer func() { _ = etcd.Close() }()
 
 	group := tenure.NewGroup("tenants", "sync")
-	options := &balancer.Options{SourceInterval: 5 * time.Second}
+	options := &balancer.Options{SourceInterval: 5 * time.Second, StallLimit: 30 * time.Second}
 	member, err := balancer.New(etcd, group, listTenants, syncTenant, options)
 	if err != nil {
 		return err
@@ -87,7 +87,8 @@ func listTenants(context.Context) ([]string, error) {
 	return strings.Fields(string(text)), err
 }
 
-// syncTenant runs for as long as this replica owns a tenant.
+// syncTenant runs for as long as this replica owns a tenant. It is restarted if it does not call Mark within the stall
+// limit. A handler that has no position would call p.Mark(p.Position()) instead.
 func syncTenant(ctx context.Context, p *balancer.Partition) error {
 	for ctx.Err() == nil { // canceled when the tenant moves
 		page := p.Position().SequenceNumber() + 1
@@ -103,10 +104,15 @@ func syncTenant(ctx context.Context, p *balancer.Partition) error {
 
 // syncPage stands for a second of real work. After a crash, the last few pages are synced again.
 func syncPage(ctx context.Context, tenant string, page int64) error {
+	response := time.After(time.Second)
+	if tenant == "hung" {
+		response = nil // This tenant's server never responds, to show the stall limit.
+	}
+
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
-	case <-time.After(time.Second):
+	case <-response:
 		fmt.Println(tenant, "page", page)
 		return nil
 	}

@@ -38,3 +38,14 @@ func TestSyncTenant_StopsImmediatelyWithoutOwnership(t *testing.T) {
 		require.Equal(t, 500*time.Millisecond, time.Since(began))
 	})
 }
+
+func TestSyncTenant_HungTenantMarksNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// Its first page is not done after an hour, but the handler returns when it is canceled, as after a stall.
+		p := balancertest.NewPartition("hung", nil)
+		time.AfterFunc(time.Hour, p.Lose)
+
+		require.NoError(t, p.Run(syncTenant))
+		require.True(t, p.Last().IsZero())
+	})
+}
