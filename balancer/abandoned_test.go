@@ -138,8 +138,20 @@ func TestReady_EmptyMemberIgnoresPartitionsThatDoNotRun(t *testing.T) {
 		require.ErrorIs(t, empty.Ready(), errLeftOut)
 
 		f.putControl("pause/0")
-		<-time.After(31 * time.Second)
+		<-time.After(91 * time.Second)
 		require.NoError(t, empty.Ready())
+	})
+}
+
+// The only old member restarts, so that no partition has an owner when the empty member looks.
+func TestReady_EmptyMemberOutlastsRestartOfOthers(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		old := f.startRelease(1, 1, Fixed(f.ids...))[0]
+		empty := f.startRelease(2, 1, Fixed(), withoutLog)[0]
+
+		old.leave()
+		time.AfterFunc(40*time.Second, f.make("restarted", Fixed(f.ids...), idleHandler).run)
+		require.False(t, becomesReady(empty))
 	})
 }
 
@@ -223,7 +235,7 @@ func TestAbandoned_BeyondRoomOfMemberRecord(t *testing.T) {
 		<-time.After(5 * time.Minute)
 
 		f.awaitList("acme")
-		require.Equal(t, groups.Abandoned{Partitions: lost, Counted: 5000}, f.mirror.Snapshot().Abandoned())
+		require.Equal(t, groups.Abandoned{Partitions: lost, Counted: 5000, WereMany: true}, f.mirror.Snapshot().Abandoned())
 	})
 }
 
@@ -353,17 +365,43 @@ func TestAbandoned_ByRestartsDoNotAddUp(t *testing.T) {
 	}
 }
 
-// The remaining tenants keep changing, which must neither hide the loss nor end its warning.
+// One zone dies, while the tenants of the other keep changing. That must neither hide the loss nor end its warning.
 func TestAbandoned_AreNotExcusedOnceTheyAreMany(t *testing.T) {
-	simulate(t, 0, func(t *testing.T, f *fleet) {
-		f.ttl = longTTL
-		f.startListing("west", replacingSource(40, 5*time.Second), withoutLog)
-		east := f.startListing("east", Fixed(tenants("east", 40)...))
-		<-time.After(5 * time.Minute)
+	t.Parallel()
 
-		east.leave()
-		<-time.After(10 * time.Minute)
-		f.requireAbandoned(tenants("east", 40), true)
+	for _, c := range []struct {
+		lost, others  int
+		replacedEvery time.Duration
+	}{
+		{lost: 25, others: 75, replacedEvery: time.Minute},
+		{lost: 30, others: 70, replacedEvery: 5 * time.Second},
+	} {
+		inBubble(t, 0, func(t *testing.T, f *fleet) {
+			f.ttl = longTTL
+			f.startListing("west", replacingSource(c.others, c.replacedEvery), withoutLog)
+			east := f.startListing("east", Fixed(tenants("east", c.lost)...), withoutLog)
+			<-time.After(2*time.Minute + 15*time.Second)
+
+			east.leave()
+			<-time.After(5 * time.Minute)
+			f.requireAbandoned(tenants("east", c.lost), true)
+		})
+	}
+}
+
+// A tenant is paused, then deleted, and resumed much later.
+func TestAbandoned_NotIfDroppedWhilePaused(t *testing.T) {
+	simulate(t, 2, func(_ *testing.T, f *fleet) {
+		stream := newChangingSource(f.ids)
+		f.startRelease(1, 1, stream.list)
+		f.putControl("pause/1")
+
+		stream.set([]string{"0"})
+		<-time.After(7 * time.Minute)
+
+		f.deleteKey("control", "pause/1")
+		f.awaitList("0")
+		f.requireAbandoned(nil, false)
 	})
 }
 

@@ -112,10 +112,10 @@ type syncInput struct {
 type syncResult struct {
 	compared comparison
 	stated   statement
-	dropped  droppedSet // as in its input
+	dropped  droppedSet // that of its input, after the review
 	listed   int        // the size of the group's list
 
-	isLeftOut bool // see listing
+	othersRun bool // see readOthersRun
 
 	// coveredBy is the digest of a job's list if that had all known parts, and otherwise empty.
 	coveredBy string
@@ -126,7 +126,7 @@ func (l *listing) startSync(ctx context.Context, member *membership, compared co
 	in := syncInput{
 		compared: compared,
 		known:    l.known,
-		dropped:  l.dropped.unexpired(),
+		dropped:  maps.Clone(l.dropped),
 		awaited:  maps.Clone(l.awaited),
 		mayLack:  l.mayLack,
 		overdue:  overdue,
@@ -169,8 +169,8 @@ func (l *listing) synced(result syncResult, err error) {
 
 	l.compared = result.compared
 	l.coveredBy = result.coveredBy
-	l.setLeftOut(result.isLeftOut)
-	l.dropped.stated(result.dropped, l.env.options)
+	l.updateLeftOut(result.stated.lacks, result.othersRun)
+	l.dropped.synced(result.dropped, l.env.options)
 
 	// The input may have changed while the request was in flight.
 	l.compareSoon()
@@ -193,6 +193,10 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 
 	result.listed = len(listed)
 
+	if err := l.reviewDropped(ctx, in.dropped, listed); err != nil {
+		return result, err
+	}
+
 	if next := l.newStatement(l.lacking(listed, in), in); !next.equal(in.stated) {
 		if len(in.stated.lacks) == 0 {
 			l.logLacking(next.lacks)
@@ -204,7 +208,7 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 		}
 	}
 
-	if result.isLeftOut, err = l.readIsLeftOut(ctx, in.known, result.stated.lacks); err != nil {
+	if result.othersRun, err = l.readOthersRun(ctx, in.known, result.stated.lacks); err != nil {
 		return result, err
 	}
 

@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"context"
 	"maps"
 	"time"
 )
@@ -8,10 +9,11 @@ import (
 // droppedSet holds the partitions that the source has recently stopped listing. The member's record marks them among
 // those that it lacks, so that the planner can tell them from partitions that have lost their last member.
 //
-// Entries expire. Suppose that a device has moved from our zone to another, whose members die a week later. If we still
-// said that we have dropped the device, nothing would report that it has stopped.
+// Suppose that a device has moved from our zone to another, whose members die a week later. If we still said that we
+// have dropped the device, nothing would report that it has stopped. So an entry is reviewed after a while, and ends if
+// the partition has an owner, or has left the group's list.
 //
-// The value is when an entry expires. It is zero until a sync has succeeded, so an outage of etcd loses no entry.
+// The value is the time of that review. It is zero until a sync has succeeded, so an outage of etcd loses no entry.
 type droppedSet map[string]time.Time
 
 func (d droppedSet) has(id string) bool {
@@ -28,22 +30,42 @@ func (d droppedSet) follow(before, after []string) {
 	}
 }
 
-// stated starts the time of the entries that a successful sync has had in its input.
-func (d droppedSet) stated(synced droppedSet, options *Options) {
-	// By then, the other members have called their sources too, and the partition is drained. The rest is for a new planner.
-	expiresAt := time.Now().Add(2*options.SourceInterval + options.DrainTimeout + time.Minute)
+// reviewDropped reviews the entries that are due, in a sync's copy of the set. listed is the group's list.
+func (l *listing) reviewDropped(ctx context.Context, d droppedSet, listed []string) error {
+	now := time.Now()
 
-	for id := range synced {
-		if at, found := d[id]; found && at.IsZero() {
-			d[id] = expiresAt
+	var inList []string
+	for id, reviewAt := range d {
+		if reviewAt.IsZero() || now.Before(reviewAt) {
+			continue
+		}
+
+		delete(d, id)
+		if contains(listed, id) {
+			inList = append(inList, id)
 		}
 	}
+
+	// A pause, a pin or a grace keeps these in the list, for any length of time.
+	unowned, err := l.env.records.Unowned(ctx, l.env.group, inList)
+	for _, id := range unowned {
+		d[id] = time.Time{}
+	}
+
+	return err
 }
 
-// unexpired removes the entries that have expired, and returns a copy of the others.
-func (d droppedSet) unexpired() droppedSet {
-	now := time.Now()
-	maps.DeleteFunc(d, func(_ string, expiresAt time.Time) bool { return !expiresAt.IsZero() && now.After(expiresAt) })
+// synced applies the copy of a sync that has succeeded.
+func (d droppedSet) synced(reviewed droppedSet, options *Options) {
+	// By then, the other members have called their sources too, and the partition is drained.
+	next := time.Now().Add(2*options.SourceInterval + options.DrainTimeout + time.Minute)
 
-	return maps.Clone(d)
+	for id, reviewAt := range d {
+		switch result, isKept := reviewed[id]; {
+		case isKept && result.IsZero():
+			d[id] = next
+		case !isKept && !reviewAt.IsZero():
+			delete(d, id)
+		}
+	}
 }

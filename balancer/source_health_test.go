@@ -184,3 +184,20 @@ func TestSource_WithOnlyInvalidIDsFails(t *testing.T) {
 		require.ErrorIs(t, f.startListing("new", stream.list).awaitRunResult(), tenure.ErrInvalidArgument)
 	})
 }
+
+func TestSource_FailedCallIsRepeatedBeforeLongInterval(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		var calls atomic.Int64
+		m := f.startListing("a", func(context.Context) ([]string, error) {
+			if calls.Add(1) == 2 {
+				return nil, errNoDatabase
+			}
+
+			return f.ids, nil
+		}, listEvery(5*time.Minute), withoutLog)
+
+		<-time.After(6 * time.Minute)
+		require.EqualValues(t, 3, calls.Load())
+		require.Zero(t, m.gauge("tenure_source_failing_seconds"))
+	})
+}

@@ -12,19 +12,19 @@ func sources() []Defect {
 			edit("balancer", "health.go", `case isLeftOut:`, `case isLeftOut && isSpare && !isSpare:`),
 		}, Finder{"balancer", "TestReady_ReleaseThatListsNothingStopsAtFirstMember"}},
 		{"Abandoned partitions leave the list without a record", []build.Edit{
-			edit(planner, "prune.go", `next = next.With(added)`, `_ = added`),
+			edit(planner, "prune.go", `.With(added)`, ``),
 		}, Finder{"balancer", "TestAbandoned_ByReleaseThatListsAThird"}},
 		{"A partition that has returned stays abandoned", []build.Edit{
-			edit(planner, "prune.go", `controls.Abandoned.Without(controls.Partitions)`, `controls.Abandoned`),
+			edit(planner, "prune.go", `.Without(controls.Partitions)`, ``),
 		}, Finder{"balancer", "TestAbandoned_ByReleaseThatListsAThird"}},
 		{"Dropped partitions excuse no abandoned ones", []build.Edit{
 			edit(planner, "prune.go", `next.Counted -= excused`, ``),
 		}, Finder{"balancer", "TestAbandoned_ByRestartsDoNotAddUp"}},
 		{"Dropped partitions end a warning", []build.Edit{
-			edit(planner, "prune.go", `if areMany {`, `if areMany && excuses < 0 {`),
+			edit(planner, "prune.go", `!next.WereMany && `, ``),
 		}, Finder{"balancer", "TestAbandoned_AreNotExcusedOnceTheyAreMany"}},
 		{"A member says forever that it has dropped a partition", []build.Edit{
-			edit("balancer", "source_dropped.go", `d[id] = expiresAt`, `_ = expiresAt`),
+			edit("balancer", "source_dropped.go", `d[id] = next`, `_ = next`),
 		}, Finder{"balancer", "TestAbandoned_AlthoughAnotherSourceOnceDroppedThem"}},
 		{"The planner records a partition whose loss an operator has just accepted", []build.Edit{
 			edit("internal/groups", "abandoned.go", `txn.Unchanged(view.sets.listKey, view.list.revision)`,
@@ -37,7 +37,7 @@ func sources() []Defect {
 			edit("balancer", "source.go", `len(valid) == 0 || `, ``),
 		}, Finder{"balancer", "TestSource_WithOnlyInvalidIDsFails"}},
 		{"Doctor advises deleting checkpoints while the source is in doubt", []build.Edit{
-			edit(inspect, "unlisted.go", `case !v.confirmsRemovals():`, `case v == nil:`),
+			edit(inspect, "unlisted.go", ` || !v.confirmsRemovals():`, `:`),
 		}, Finder{inspect, "TestFindings_AdviseDeletionOnlyIfSourcesConfirmIt"}},
 	}
 }

@@ -33,6 +33,9 @@ type Abandoned struct {
 	// partitions that have left the source since the old members' last calls. The planner excuses those, so that they do
 	// not add up.
 	Counted int
+
+	// WereMany means that there has been a warning, so none are excused until some return or are accepted.
+	WereMany bool
 }
 
 // AreMany reports whether the counted partitions are a quarter or more of a group that has this many others.
@@ -52,12 +55,16 @@ func (a Abandoned) With(ids []string) Abandoned {
 	all := slices.Concat(earlier, added)
 	slices.Sort(all)
 
-	return Abandoned{Partitions: all, Counted: min(a.Counted+len(added), len(all))}
+	return Abandoned{Partitions: all, Counted: min(a.Counted+len(added), len(all)), WereMany: a.WereMany}
 }
 
 // Without returns a without some partitions, which must be in byte order.
 func (a Abandoned) Without(ids []string) Abandoned {
 	left := without(a.Partitions, ids)
+	if len(left) == len(a.Partitions) {
+		return a
+	}
+
 	return Abandoned{Partitions: left, Counted: max(0, a.Counted-(len(a.Partitions)-len(left)))}
 }
 
@@ -67,9 +74,9 @@ func (a Abandoned) Has(id string) bool {
 	return found
 }
 
-// Equal reports whether both have the same partitions, and count as many.
+// Equal reports whether all fields are equal.
 func (a Abandoned) Equal(other Abandoned) bool {
-	return a.Counted == other.Counted && slices.Equal(a.Partitions, other.Partitions)
+	return a.Counted == other.Counted && a.WereMany == other.WereMany && slices.Equal(a.Partitions, other.Partitions)
 }
 
 // without returns the ids that are not among others. Both must be in byte order, and both can be long.
@@ -106,6 +113,7 @@ type abandonedHead struct {
 	Partitions []string `json:"partitions"`
 	Pages      int      `json:"pages,omitzero"`
 	Counted    int      `json:"counted"`
+	WereMany   bool     `json:"were_many,omitzero"`
 }
 
 func decodeAbandonedHead(value []byte) (abandonedHead, error) {
@@ -149,7 +157,7 @@ func decodeAbandoned(records *paged.Records) (storedAbandoned, error) {
 
 	// If a change has stopped between two transactions, the head counts partitions that are on no page yet.
 	ids := set.Union().Partitions
-	abandoned := Abandoned{Partitions: ids, Counted: min(max(head.Counted, 0), len(ids))}
+	abandoned := Abandoned{Partitions: ids, Counted: min(max(head.Counted, 0), len(ids)), WereMany: head.WereMany}
 
 	return storedAbandoned{abandoned: abandoned, set: set, revision: records.Head.ModRevision}, nil
 }
@@ -168,7 +176,8 @@ func (s *Store) changeAbandoned(
 		conditions: conditions,
 		encodeHead: func(after paged.Set, _ bool) []byte {
 			return record.Encode(abandonedHead{
-				Partitions: append([]string{}, after.Head.Partitions...), Pages: len(after.Pages), Counted: to.Counted,
+				Partitions: append([]string{}, after.Head.Partitions...), Pages: len(after.Pages),
+				Counted: to.Counted, WereMany: to.WereMany,
 			})
 		},
 	})

@@ -6,13 +6,14 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
 // Prune removes departed partitions from the group's list. It returns false if the list has changed since the view, or
 // the plan changes meanwhile. The view must come from [Reader.Read]. departed must be in byte order, in no assignment,
-// and [Planner.Unowned].
+// and [Store.Unowned].
 //
 // Errors: [ErrTooManyPartitions]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]; [tenure.ErrNoSpace].
 func (p *Planner) Prune(ctx context.Context, view *Reader, departed []string) (isComplete bool, _ error) {
@@ -33,14 +34,14 @@ func (p *Planner) isSamePlan() clientv3.Cmp { return txn.Unchanged(p.key, p.fenc
 // Unowned returns those of the partitions that have no owner. A corrupt ownership has none.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (p *Planner) Unowned(ctx context.Context, ids []string) ([]string, error) {
+func (s *Store) Unowned(ctx context.Context, group tenure.Group, ids []string) ([]string, error) {
 	// All ownerships together are several times as long as the list, so read only these.
 	reads := make([]txn.Cond, len(ids))
 	for i, id := range ids {
-		reads[i].Then = []clientv3.Op{clientv3.OpGet(p.store.Session.Keys.Key(p.group, record.KindOwnership, id))}
+		reads[i].Then = []clientv3.Op{clientv3.OpGet(s.Session.Keys.Key(group, record.KindOwnership, id))}
 	}
 
-	results := p.store.Session.Txn.CommitAll(ctx, reads)
+	results := s.Session.Txn.CommitAll(ctx, reads)
 
 	var unowned []string
 	for i, id := range ids {
@@ -49,7 +50,7 @@ func (p *Planner) Unowned(ctx context.Context, ids []string) ([]string, error) {
 		}
 
 		if kv := results[i].Record(0); kv != nil {
-			if o, _ := record.ReadOwnership(p.group, id, kv); o.OwnerID != "" {
+			if o, _ := record.ReadOwnership(group, id, kv); o.OwnerID != "" {
 				continue
 			}
 		}

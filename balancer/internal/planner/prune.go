@@ -46,14 +46,15 @@ func (p *planner) prune(ctx context.Context) error {
 
 // removeDeparted updates the record of abandoned partitions, and then the list.
 func (p *planner) removeDeparted(ctx context.Context, lacked []string, dropped map[string]bool) error {
-	departed, err := p.leadership.Unowned(ctx, p.departed(lacked))
+	departed, err := p.config.Records.Unowned(ctx, p.config.Group, p.departed(lacked))
 	if err != nil {
 		return err
 	}
 
 	// In the other order, the checkpoint of an abandoned partition would look safe to delete in between.
 	abandoned := slices.DeleteFunc(slices.Clone(departed), func(id string) bool { return dropped[id] })
-	next, unusedExcuses := p.nextAbandoned(lacked, abandoned)
+	next, unusedExcuses := p.nextAbandoned(abandoned)
+	p.warnOfAbandoned(next, len(p.view.Controls.Partitions)-len(abandoned))
 
 	isRecorded := next.Equal(p.view.Controls.Abandoned)
 	if !isRecorded {
@@ -111,52 +112,36 @@ func (p *planner) departed(lacked []string) []string {
 }
 
 // nextAbandoned returns the record of abandoned partitions with those that are added, and without those that have
-// returned. It logs if there are many.
-func (p *planner) nextAbandoned(lacked, added []string) (next groups.Abandoned, unusedExcuses int) {
+// returned.
+func (p *planner) nextAbandoned(added []string) (next groups.Abandoned, unusedExcuses int) {
 	controls := &p.view.Controls
-	excuses := p.orphans.excuses
+	others := len(controls.Partitions) - len(added)
 
 	// A partition that is in the list again has had a member since. If it has lost that too, it is added once more.
-	next = controls.Abandoned.Without(controls.Partitions)
+	next = controls.Abandoned.Without(controls.Partitions).With(added)
 
-	// If the sources have just dropped most of the group, that must not turn a few abandoned partitions into many.
-	areMany := next.AreMany(p.countListed(lacked) + excuses)
-	p.warnOfAbandoned(next, areMany)
+	// A restart abandons about as many partitions as the sources drop in the minute after it. If many are added, and that
+	// explains not even half of them, the cause is something else.
+	excuses := p.orphans.excuses
+	isUnexplained := groups.Abandoned{Counted: len(added)}.AreMany(others) && 2*excuses < len(added)
 
-	next = next.With(added)
-
-	// Only a return or an operator ends a warning.
-	if areMany {
-		return next, excuses
+	if !next.WereMany && !isUnexplained {
+		excused := min(excuses, next.Counted)
+		next.Counted -= excused
+		excuses -= excused
 	}
 
-	excused := min(excuses, next.Counted)
-	next.Counted -= excused
+	next.WereMany = next.WereMany || next.AreMany(others)
 
-	return next, excuses - excused
-}
-
-// countListed returns the number of the group's partitions that some member lists. The members may still lack
-// partitions that have left the group's list.
-func (p *planner) countListed(lacked []string) int {
-	all := p.view.Controls.Partitions
-
-	listed := len(all)
-	for _, id := range lacked {
-		if _, isInList := slices.BinarySearch(all, id); isInList {
-			listed--
-		}
-	}
-
-	return listed
+	return next, excuses
 }
 
 // warnEvery is how often the planner repeats its warning of abandoned partitions.
 const warnEvery = 5 * time.Minute
 
-func (p *planner) warnOfAbandoned(abandoned groups.Abandoned, areMany bool) {
+func (p *planner) warnOfAbandoned(abandoned groups.Abandoned, others int) {
 	switch {
-	case !areMany:
+	case !abandoned.AreMany(others):
 		p.warnedOfAbandonedAt = time.Time{}
 	case time.Since(p.warnedOfAbandonedAt) >= warnEvery:
 		p.warnedOfAbandonedAt = time.Now()

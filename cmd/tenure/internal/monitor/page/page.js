@@ -207,7 +207,7 @@ const noteOwner = (p, first, began) => {
   if (!past.has(p.partition)) past.set(p.partition, spans);
   if (!spans.length && p.previous_owner) spans.push({ since: 0, owner: p.previous_owner }); // The start time is unknown.
   const since = first ? Math.min(time(p.since) || began, now()) : now();
-  const removed = /^(removed|abandoned)$/.test(p.condition?.state) && p.condition.state, last = spans.at(-1);
+  const removed = p.condition?.state === "removed", last = spans.at(-1);
   // The monitor's changes tell when a partition was released, but not when it was removed.
   if (first && last?.owner === owner) last.removed = removed;
   else if (last?.owner !== owner || last.removed !== removed) spans.push({ since, owner, removed });
@@ -289,7 +289,7 @@ const drawStrip = () => {
   g.fillStyle = soft;
   if (labels) ids.forEach((id, i) => g.fillText(shortened(g, id, labels - 6), leftOf(i) - labels, topOf(i) + line / 2));
   paint(past, 0, line - gap, ({ owner, removed }, id, last) => {
-    if (removed) return states.add(removed) && fills.removed;
+    if (removed) return states.add("removed") && fills.removed;
     if (owner) seen.add(owner);
     else if (last && /finished|failed/.test(marks.get(id)?.at(-1)?.state)) return ""; // It has ended.
     else states.add(summary?.job ? "waiting" : "unowned");
@@ -346,7 +346,6 @@ const showSummary = () => {
   const behind = [...partitions.rows.values()].reduce((most, e) => Math.max(most, e.record.lag_seconds ?? -1), -1);
   if (behind >= 0) values.splice(3, 0, ["Furthest behind", duration(behind)]);
   if (g.lag >= 0) values.splice(3, 0, ["Lag", count(g.lag)]);
-  if (g.abandoned > 0) values.splice(1, 0, ["Abandoned", count(g.abandoned), g.needs_attention]);
   if (g.failing > 0) values.splice(1, 0, ["Failing", count(g.failing), true]);
   const failed = g.failed, parts = { done: g.finished, running: g.owned, waiting: g.waiting + g.unowned, failed };
   if (g.job) {
