@@ -63,6 +63,11 @@ func TestPartitionRemove_AcceptsAbandoned(t *testing.T) {
 	require.Contains(t, s.command("partition", "show", "orders/billing", "acme").stdout, "roll it back")
 	require.Contains(t, s.command("group", "list").stdout, "3 ABANDONED")
 
+	// Their members may return, so a pause of the whole group includes them.
+	s.operate("partition pause orders/billing --all --timeout 0").require(t, exitOK)
+	require.NotEmpty(t, s.stored(billingKeys+"control/pause/initech"))
+	s.operate("partition resume orders/billing --all").require(t, exitOK)
+
 	// One is accepted by name, and the rest is less than a quarter of the group.
 	s.operate("partition remove orders/billing globex").require(t, exitOK)
 	require.Contains(t, s.command("group", "list").stdout, "2 abandoned")

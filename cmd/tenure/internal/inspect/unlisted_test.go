@@ -41,6 +41,10 @@ func TestFindings_AdviseDeletionOnlyIfSourcesConfirmIt(t *testing.T) {
 		"the source fails": func(s *groups.Snapshot) {
 			s.Members["a"] = groups.MemberRecord{OwnerID: "a", SourceFails: true}
 		},
+		"its name may have become invalid": func(s *groups.Snapshot) {
+			s.Members["a"] = groups.MemberRecord{OwnerID: "a", InvalidIDs: 1}
+		},
+		"it is pinned": func(s *groups.Snapshot) { s.Controls.Pinned["globex"] = groups.Control{OwnerID: "b"} },
 		"many partitions are abandoned": func(s *groups.Snapshot) {
 			s.Controls.Abandoned = groups.Abandoned{Partitions: []string{"initech"}, Counted: 1}
 		},
@@ -70,6 +74,31 @@ func TestFindings_MergeMembersWithSameSourceTrouble(t *testing.T) {
 	require.Equal(t, "the source of a b has failed for over a minute", found[0].What)
 	require.Equal(t, Warning, found[1].Severity)
 	require.Equal(t, "the source of a b lists 2 invalid IDs", found[1].What)
+	require.Equal(t, "2 failing sources", New(s).Summary.Notes())
+}
+
+func TestFindings_NameMemberThatListsNothing(t *testing.T) {
+	s := withDroppedTenant()
+	s.Members["b"] = groups.MemberRecord{OwnerID: "b", Lacks: []string{"acme", "globex"}}
+	s.Assignments["b"] = groups.Assignment{}
+
+	require.Equal(t, "the source of b lists none of the partitions", findingsOf(s)[0].What)
+
+	// Only b still lacks the tenant that has left the list. That does not mean that a lists it.
+	require.Equal(t, Removed, Partitions(s)[1].State)
+}
+
+// Other tenants write checkpoints, and this one only marks that it is alive.
+func TestCondition_PollerWithStallLimitIsNotQuiet(t *testing.T) {
+	s := withDroppedTenant()
+	s.Past = groups.Past{Revision: 5, Age: time.Minute}
+	s.Ownerships["globex"] = tenure.Ownership{OwnerID: "a"}
+	s.Checkpoints["globex"] = tenure.Checkpoint{PartitionID: "globex", OwnerID: "a"}
+	s.Written["globex"] = 9
+	require.Equal(t, Quiet, Partitions(s)[0].Condition.State)
+
+	s.Members["a"] = groups.MemberRecord{OwnerID: "a", StallSeconds: 30}
+	require.Empty(t, Partitions(s)[0].Condition.State)
 }
 
 // A finding counts all abandoned partitions, but a table has only so many that lack other records.

@@ -27,7 +27,8 @@ also include the host, the process ID and the Tenure version.
 
 STATE is "check failing" if the member's check (tenure run --check, or Options.Check in Go) has
 failed for 30 s. It is "check unsteady" before that, and until the check has passed for a minute.
-WHY has the error.
+WHY has the error. It is "source failing" if the member has been unable to list the partitions for a
+minute, and its log has that error.
 
 With --watch, the command prints a line for each change instead of the list.`
 

@@ -346,6 +346,7 @@ const showSummary = () => {
   const behind = [...partitions.rows.values()].reduce((most, e) => Math.max(most, e.record.lag_seconds ?? -1), -1);
   if (behind >= 0) values.splice(3, 0, ["Furthest behind", duration(behind)]);
   if (g.lag >= 0) values.splice(3, 0, ["Lag", count(g.lag)]);
+  if (g.abandoned > 0) values.splice(1, 0, ["Abandoned", count(g.abandoned), g.needs_attention]);
   if (g.failing > 0) values.splice(1, 0, ["Failing", count(g.failing), true]);
   const failed = g.failed, parts = { done: g.finished, running: g.owned, waiting: g.waiting + g.unowned, failed };
   if (g.job) {
