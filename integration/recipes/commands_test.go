@@ -44,7 +44,12 @@ var (
 	bystanders = []string{"*", "-x", `a\b "c"`, "zürich/$HOME"}
 )
 
-const pausedEarlier = "unpaid"
+const (
+	pausedEarlier = "unpaid"
+
+	// departing is in the same half as the first culprit, and leaves the source once TMPDIR has a file of that name.
+	departing = "adieu"
+)
 
 func TestMain(m *testing.M) {
 	if grace, err := time.ParseDuration(os.Getenv(graceEnv)); err == nil {
@@ -71,8 +76,17 @@ func runPod(grace time.Duration) error {
 		return idle(ctx, p)
 	}
 
-	source := balancer.Fixed(slices.Concat(culprits, bystanders, []string{pausedEarlier})...)
-	member, err := balancer.New(etcd, group, source, handler, &balancer.Options{LeaseTTL: 5 * time.Second, Grace: grace})
+	source := func(context.Context) ([]string, error) {
+		ids := slices.Concat(culprits, bystanders, []string{pausedEarlier})
+		if _, err := os.Stat(filepath.Join(os.TempDir(), departing)); err != nil {
+			ids = append(ids, departing)
+		}
+
+		return ids, nil
+	}
+
+	options := &balancer.Options{LeaseTTL: 5 * time.Second, Grace: grace, SourceInterval: time.Second}
+	member, err := balancer.New(etcd, group, source, handler, options)
 	if err != nil {
 		return err
 	}
@@ -121,6 +135,10 @@ func (s *site) followRunbook(afterPause func()) {
 	s.shell("tenure partition pause tenants/sync " + pausedEarlier + " --reason 'has not paid' --timeout 0")
 	s.shell(variables + blocks[1])
 	afterPause()
+
+	// A tenant leaves the source, and the group as soon as the search resumes it.
+	s.await("the pods are back", func() bool { return len(s.snapshot().Members) == pods })
+	s.shell(`touch "$TMPDIR"/` + departing)
 
 	// The search names the culprits, and no others.
 	printed := s.shell(variables + blocks[2])
