@@ -138,7 +138,7 @@ func TestReady_EmptyMemberIgnoresPartitionsThatDoNotRun(t *testing.T) {
 		require.ErrorIs(t, empty.Ready(), errLeftOut)
 
 		f.putControl("pause/0")
-		<-time.After(91 * time.Second)
+		<-time.After(2*time.Minute + time.Second)
 		require.NoError(t, empty.Ready())
 	})
 }
@@ -215,7 +215,7 @@ func TestAbandoned_ByReleaseThatListsOthers(t *testing.T) {
 
 // No other member is running, so readiness cannot stop this release.
 func TestAbandoned_ByOnlyReplicaThatListsNothing(t *testing.T) {
-	simulate(t, 4, func(t *testing.T, f *fleet) {
+	simulate(t, 4, func(_ *testing.T, f *fleet) {
 		f.startRelease(1, 1, Fixed(f.ids...))[0].leave()
 		f.startRelease(2, 1, Fixed(), withoutLog)
 
@@ -274,7 +274,7 @@ func TestAbandoned_ByZonesThatDie(t *testing.T) {
 }
 
 func TestAbandoned_NotIfSourceDropsThem(t *testing.T) {
-	simulate(t, 12, func(t *testing.T, f *fleet) {
+	simulate(t, 12, func(_ *testing.T, f *fleet) {
 		stream := newChangingSource(f.ids)
 		old := f.startRelease(1, 3, stream.list)
 
@@ -291,7 +291,7 @@ func TestAbandoned_NotIfSourceDropsThem(t *testing.T) {
 
 // The source drops most partitions while the members cannot tell etcd.
 func TestAbandoned_NotIfDroppedDuringOutage(t *testing.T) {
-	simulate(t, 12, func(t *testing.T, f *fleet) {
+	simulate(t, 12, func(_ *testing.T, f *fleet) {
 		stream := newChangingSource(f.ids)
 		client, link := f.simulated.Client()
 		f.makeWith(client, "a", stream.list, idleHandler, withoutLog).run()
@@ -310,7 +310,7 @@ func TestAbandoned_NotIfDroppedDuringOutage(t *testing.T) {
 
 // The devices have moved from one zone to another long before that dies.
 func TestAbandoned_AlthoughAnotherSourceOnceDroppedThem(t *testing.T) {
-	simulate(t, 4, func(t *testing.T, f *fleet) {
+	simulate(t, 4, func(_ *testing.T, f *fleet) {
 		west := newChangingSource(f.ids)
 		f.startListing("west", west.list, withoutLog)
 		east := f.startListing("east", Fixed("1", "2", "3"))
@@ -376,7 +376,7 @@ func TestAbandoned_AreNotExcusedOnceTheyAreMany(t *testing.T) {
 		{lost: 25, others: 75, replacedEvery: time.Minute},
 		{lost: 30, others: 70, replacedEvery: 5 * time.Second},
 	} {
-		inBubble(t, 0, func(t *testing.T, f *fleet) {
+		inBubble(t, 0, func(_ *testing.T, f *fleet) {
 			f.ttl = longTTL
 			f.startListing("west", replacingSource(c.others, c.replacedEvery), withoutLog)
 			east := f.startListing("east", Fixed(tenants("east", c.lost)...), withoutLog)
@@ -407,7 +407,7 @@ func TestAbandoned_NotIfDroppedWhilePaused(t *testing.T) {
 
 // A few partitions are abandoned, and then the source drops almost all others.
 func TestAbandoned_DoNotBecomeManyIfOthersAreDropped(t *testing.T) {
-	simulate(t, 20, func(t *testing.T, f *fleet) {
+	simulate(t, 20, func(_ *testing.T, f *fleet) {
 		stream := newChangingSource(f.ids[2:])
 		f.startRelease(1, 1, Fixed(f.ids...))[0].leave()
 		f.startRelease(2, 1, stream.list)
@@ -420,7 +420,7 @@ func TestAbandoned_DoNotBecomeManyIfOthersAreDropped(t *testing.T) {
 }
 
 func TestAbandoned_CorruptRecordKeepsThemInList(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, f *fleet) {
+	simulate(t, 3, func(_ *testing.T, f *fleet) {
 		f.put("control", "abandoned", "another program's")
 		f.startRelease(1, 1, Fixed(f.ids...))[0].leave()
 

@@ -13,10 +13,10 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// A partition that no member lists has either been dropped or abandoned. It is dropped if the source of a running member
-// has stopped listing it, see [DroppedByAny]. Otherwise its last member has gone, as when all members of a zone die, or a
-// release lists too little. Both kinds leave the group's list, but the planner remembers the abandoned ones, until a
-// member lists them again or an operator accepts their loss.
+// A partition that no member lists has either been dropped or abandoned. It is dropped if the source of a running
+// member has stopped listing it, see [DroppedByAny]. Otherwise its last member has gone, as when all members of a zone
+// die, or a release lists too little. Both kinds leave the group's list, but the planner remembers the abandoned ones,
+// until a member lists them again or an operator accepts their loss.
 
 // ControlAbandoned is the kind of [Controls].Abandoned. Its head has no names, and a page has its number.
 const ControlAbandoned = "abandoned"
@@ -188,7 +188,7 @@ func (s *Store) changeAbandoned(
 //
 // Errors: those of [Planner.Prune].
 func (p *Planner) SetAbandoned(ctx context.Context, view *Reader, next Abandoned) (isComplete bool, _ error) {
-	if view.Corrupt[view.sets.abandonedKey] != nil {
+	if _, isCorrupt := view.Corrupt[view.sets.abandonedKey]; isCorrupt {
 		return false, nil
 	}
 

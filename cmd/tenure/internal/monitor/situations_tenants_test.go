@@ -47,9 +47,9 @@ func (f *fleet) serveTenants(source balancer.Source, names ...string) {
 	})
 }
 
-// rollOutTenants replaces the members of the previous version, one after the other.
-func (f *fleet) rollOutTenants(source balancer.Source, version, members int) {
-	for i := range members {
+// rollOutTenants replaces the three members of the previous version, one after the other.
+func (f *fleet) rollOutTenants(source balancer.Source, version int) {
+	for i := range 3 {
 		f.serveTenants(source, fmt.Sprintf("v%d-%d", version, i))
 		pass(10 * time.Second)
 
@@ -97,7 +97,7 @@ func TestSituations_HealthyTenants(t *testing.T) {
 			source := tenantTable("tenant-", 60, interval)
 
 			for version := range 8 {
-				f.rollOutTenants(source, version, 3)
+				f.rollOutTenants(source, version)
 				pass(2 * time.Minute)
 
 				f.kill(fmt.Sprintf("v%d-1", version))
@@ -142,10 +142,10 @@ func TestSituations_VanishedTenants(t *testing.T) {
 	const forever = 1000 * time.Hour
 
 	releaseAThird := func(f *fleet) {
-		f.rollOutTenants(tenantTable("tenant-", 300, forever), 0, 3)
+		f.rollOutTenants(tenantTable("tenant-", 300, forever), 0)
 		pass(warmUp)
 
-		f.rollOutTenants(tenantTable("tenant-", 100, forever), 1, 3)
+		f.rollOutTenants(tenantTable("tenant-", 100, forever), 1)
 		pass(7 * time.Minute)
 	}
 
@@ -153,7 +153,7 @@ func TestSituations_VanishedTenants(t *testing.T) {
 
 	endsWith(t, "such a release is rolled back", nil, func(f *fleet) {
 		releaseAThird(f)
-		f.rollOutTenants(tenantTable("tenant-", 300, forever), 2, 3)
+		f.rollOutTenants(tenantTable("tenant-", 300, forever), 2)
 		pass(2 * time.Minute)
 	})
 
