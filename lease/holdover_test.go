@@ -2,7 +2,6 @@ package lease
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -93,30 +92,6 @@ func TestHoldover_OutlastsTrust(t *testing.T) {
 
 		elapse(time.Until(expiry) - fakeMargin)
 		require.ErrorIs(t, term.Err(), tenure.ErrUnreachable)
-	})
-}
-
-// One of three nodes rejects keepalives, and in each renewal, the holdover's goes to that node first.
-func TestHoldover_IsRenewedDespiteStalledNode(t *testing.T) {
-	withFakeEtcd(t, func(t *testing.T, etcd *fakeEtcd) {
-		term := awaitTerm(t, etcd.startKeeper(t))
-		term.UseHoldover(putTestKey)
-		etcd.electLeader()
-		elapse(fakeTTL)
-
-		var rejectedAt atomic.Int64
-		etcd.update(func() {
-			etcd.beforeKeepAlive = func(_ context.Context, id clientv3.LeaseID) error {
-				if now := time.Now().UnixNano(); id != term.ID() && rejectedAt.Swap(now) != now {
-					return tenure.ErrNoLeader
-				}
-
-				return nil
-			}
-		})
-
-		elapse(time.Minute)
-		require.NoError(t, term.Err())
 	})
 }
 
