@@ -39,7 +39,7 @@ func withPagedGroup(t *testing.T, test func(*testing.T, *pagedGroup)) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &pagedGroup{t: t, group: harness.Group(t), txns: network.NewTxnCounter()}
 		g.client, _ = etcdsim.New(t, 1).Client(g.txns.OnClient)
-		g.stores = startStore(t, g.client, nil)
+		g.stores = startCandidate(t, g.client)
 
 		test(t, g)
 	})

@@ -20,7 +20,7 @@ func TestPlanner_TurnFailsAfterTallyChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
 		group, ctx := harness.Group(t), harness.Context(t)
-		s := startStore(t, client, nil)
+		s := startCandidate(t, client)
 		p := becomePlanner(t, s, group, "a")
 		defer p.Resign(ctx)
 		_, err := p.Assignments(ctx)
