@@ -47,7 +47,7 @@ func (c *Connection) probe(ctx context.Context, endpoint string) (reason, do str
 
 	address := addressOf(endpoint)
 	config := c.tls()
-	err := handshake(ctx, address, config)
+	err := c.handshake(ctx, address, config)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "nothing listens at " + address, ""
@@ -57,14 +57,14 @@ func (c *Connection) probe(ctx context.Context, endpoint string) (reason, do str
 		// Nothing has responded so far, so further probes would only time out too.
 		return address + acceptsSilently, ""
 	case config == nil:
-		reason, do = judgePlainClient(ctx, address, err)
+		reason, do = c.judgePlainClient(ctx, address, err)
 	default:
-		reason, do = judgeTLSClient(ctx, address, err)
+		reason, do = c.judgeTLSClient(ctx, address, err)
 	}
 
 	// A connection with the client's own settings overrules that, because a proxy may accept both protocols on one port.
 	// It comes last, in case etcd has returned meanwhile.
-	own := ask(ctx, address, config)
+	own := c.ask(ctx, address, config)
 	if own.from == noConnection {
 		return reason, do
 	}
@@ -89,22 +89,22 @@ func (c *Connection) describe(address string, r reply) string {
 	}
 }
 
-// judgePlainClient explains why a client without TLS gets no connection. err is the result of [handshake].
-func judgePlainClient(ctx context.Context, address string, err error) (reason, do string) {
+// judgePlainClient explains why a client without TLS gets no connection. err is the result of the handshake.
+func (c *Connection) judgePlainClient(ctx context.Context, address string, err error) (reason, do string) {
 	if err != nil && !isRefusal(err) {
 		return address + " does not accept gRPC connections: it is not etcd, or is a proxy whose etcd is down", ""
 	}
 
-	return unlessProxy(ctx, address, address+" requires TLS",
+	return c.unlessProxy(ctx, address, address+" requires TLS",
 		"Write the endpoint as https://"+address+", and pass its CA certificate with --cacert.")
 }
 
-// judgeTLSClient explains why a client with TLS gets no connection. err is the result of [handshake].
-func judgeTLSClient(ctx context.Context, address string, err error) (reason, do string) {
+// judgeTLSClient explains why a client with TLS gets no connection. err is the result of the handshake.
+func (c *Connection) judgeTLSClient(ctx context.Context, address string, err error) (reason, do string) {
 	// An etcd without TLS closes the connection, because it does not recognize the protocol. But so does a TCP proxy that
 	// cannot reach etcd.
 	isClosed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-	if isClosed && ask(ctx, address, nil).from != fromEtcd {
+	if isClosed && c.ask(ctx, address, nil).from != fromEtcd {
 		return address + closesSilently, ""
 	}
 
@@ -119,7 +119,7 @@ func judgeTLSClient(ctx context.Context, address string, err error) (reason, do 
 			"Give one that etcd trusts with --cert and --key."
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		reason, do = explainCertificate(address, err)
-		return unlessProxy(ctx, address, reason, do)
+		return c.unlessProxy(ctx, address, reason, do)
 	}
 
 	return fmt.Sprintf("%s: %v", address, err), ""
@@ -142,8 +142,8 @@ func explainCertificate(address string, err error) (reason, do string) {
 
 // unlessProxy returns a finding about a TLS server, but without its fix if that server is not etcd. While a proxy has
 // no route to etcd, it may end TLS itself, with a default certificate.
-func unlessProxy(ctx context.Context, address, finding, fix string) (reason, do string) {
-	r := ask(ctx, address, unverified())
+func (c *Connection) unlessProxy(ctx context.Context, address, finding, fix string) (reason, do string) {
+	r := c.ask(ctx, address, unverified())
 
 	// gRPC has these codes for HTTP's 404 and 5xx. Other responses, such as nginx's 400, may come from a healthy proxy
 	// that demands the client certificate which this probe lacks.
@@ -162,19 +162,26 @@ func unverified() *tls.Config {
 
 // handshake makes a TLS connection without gRPC, which would reduce its error to text. It does so even for a client
 // without TLS, whose config is nil, to find out whether the server requires it.
-func handshake(ctx context.Context, address string, config *tls.Config) error {
+func (c *Connection) handshake(ctx context.Context, address string, config *tls.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
-	// etcd completes the handshake only with gRPC's protocol.
-	dialer := tls.Dialer{Config: cmp.Or(config, unverified()).Clone()}
-	dialer.Config.NextProtos = []string{"h2"}
-
-	connection, err := dialer.DialContext(ctx, "tcp", address)
+	plain, err := c.dial(ctx, address)
 	if err != nil {
+		return err
+	}
+
+	// etcd completes the handshake only with gRPC's protocol. The address has a port, or it could not have been dialed.
+	offer := cmp.Or(config, unverified()).Clone()
+	offer.NextProtos = []string{"h2"}
+	offer.ServerName, _, _ = net.SplitHostPort(address)
+
+	connection := tls.Client(plain, offer)
+	defer connection.Close() //nolint:errcheck // It was opened only to probe the server.
+
+	if err := connection.HandshakeContext(ctx); err != nil {
 		return err //nolint:wrapcheck // The caller adds the address.
 	}
-	defer connection.Close() //nolint:errcheck // It was opened only to probe the server.
 
 	if config == nil {
 		return nil
@@ -189,6 +196,15 @@ func handshake(ctx context.Context, address string, config *tls.Config) error {
 	}
 
 	return nil
+}
+
+// dial opens a network connection without gRPC.
+func (c *Connection) dial(ctx context.Context, address string) (net.Conn, error) {
+	if c.settings.Dial != nil {
+		return c.settings.Dial(ctx, address)
+	}
+
+	return new(net.Dialer).DialContext(ctx, "tcp", address) //nolint:wrapcheck // The caller adds the address.
 }
 
 // isRefusal reports whether err is a TLS alert that blames the client. The two exceptions are what a proxy sends before
@@ -212,7 +228,7 @@ func operationOf(err error) string {
 	return ""
 }
 
-// reply is the result of [ask].
+// reply is the result of [Connection.ask].
 type reply struct {
 	from responder
 	err  error
@@ -230,7 +246,7 @@ const (
 
 // ask requests etcd's status once, on a new connection and without a password. config is nil for a connection without
 // TLS. etcd's client would retry, and then report its timeout instead of what it has received.
-func ask(ctx context.Context, address string, config *tls.Config) reply {
+func (c *Connection) ask(ctx context.Context, address string, config *tls.Config) reply {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
@@ -239,7 +255,7 @@ func ask(ctx context.Context, address string, config *tls.Config) reply {
 		transport = credentials.NewTLS(config)
 	}
 
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(transport), grpc.WithNoProxy())
+	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(transport), c.route())
 	if err != nil {
 		return reply{from: noConnection, err: err}
 	}
