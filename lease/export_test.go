@@ -9,6 +9,6 @@ func OnGoClock(options *LockOptions) *LockOptions {
 		changed = *options
 	}
 
-	changed.clock = testkit.Clock()
+	changed.Clock = testkit.Clock()
 	return &changed
 }
