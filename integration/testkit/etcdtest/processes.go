@@ -83,6 +83,8 @@ const (
 )
 
 func runCommand(server *etcdserver.EtcdServer, command string) {
+	runStallCommand(server, command)
+
 	for _, m := range server.Cluster().Members() {
 		switch command {
 		case cutCommand + m.Name:
@@ -112,8 +114,8 @@ type process struct {
 
 // StartProcesses runs an etcd cluster of n nodes in separate processes until the test ends. The test binary's TestMain
 // must call [RunMember]. Options can change only these settings: timing, fsync, the snapshot count, the limits on
-// operations and request bytes, the quota, the token lifetime, the advertised URLs, and those of the cluster's
-// membership.
+// operations and request bytes, the quota, the kind and lifetime of tokens, the advertised URLs, and those of the
+// cluster's membership.
 func StartProcesses(tb testing.TB, n int, options ...Option) *Processes {
 	tb.Helper()
 	binary, err := os.Executable()
@@ -171,6 +173,7 @@ func writeConfig(tb testing.TB, cfg *embed.Config) string {
 		"heartbeat-interval": cfg.TickMs, "election-timeout": cfg.ElectionMs, "unsafe-no-fsync": cfg.UnsafeNoFsync,
 		"max-txn-ops": cfg.MaxTxnOps, "max-request-bytes": cfg.MaxRequestBytes, "snapshot-count": cfg.SnapshotCount,
 		"quota-backend-bytes": cfg.QuotaBackendBytes, "auth-token-ttl": cfg.AuthTokenTTL, "bcrypt-cost": cfg.BcryptCost,
+		"auth-token": cfg.AuthToken,
 	})
 	require.NoError(tb, err)
 	file := cfg.Dir + ".json"
