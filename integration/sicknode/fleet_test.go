@@ -187,7 +187,7 @@ type member struct {
 func (f *fleet) startMember(ctx context.Context, m member) {
 	log := f.journal.logger(m.id).WithOptions(zap.Hooks(func(entry zapcore.Entry) error {
 		if entry.Message == "no longer planner" {
-			f.journal.fail("deposed: %s is no longer planner", m.id)
+			f.journal.failf("deposed: %s is no longer planner", m.id)
 		}
 
 		return nil

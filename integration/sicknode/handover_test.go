@@ -68,7 +68,7 @@ type baton struct {
 func (b *baton) hold(ctx, process context.Context, stopProcess func()) {
 	b.mu.Lock()
 	if b.stopOwner != nil {
-		b.journal.fail("overlap: two owners of the %s", b.name)
+		b.journal.failf("overlap: two owners of the %s", b.name)
 	}
 
 	b.stopOwner = stopProcess

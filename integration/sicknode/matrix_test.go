@@ -46,10 +46,10 @@ func TestCoverPairs_OmitsOnlyImpossiblePairs(t *testing.T) {
 	}
 
 	var missing []string
-	for j := range dimensions {
-		for i := range j {
-			for _, a := range dimensions[i] {
-				for _, b := range dimensions[j] {
+	for j, second := range dimensions {
+		for i, first := range dimensions[:j] {
+			for _, a := range first {
+				for _, b := range second {
 					if !isCovered(i, a, j, b) {
 						missing = append(missing, a+" "+b)
 					}

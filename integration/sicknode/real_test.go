@@ -28,6 +28,7 @@ import (
 // subjects together, and with the real command.
 func TestRealEtcd_SickFollowerStopsNoWork(t *testing.T) {
 	testkit.SkipUnlessSoak(t) // Each cell takes a minute, and leases expire on a busy machine.
+	t.Parallel()
 
 	binary, err := build.Command("cmd/tenure")
 	require.NoError(t, err)
@@ -74,7 +75,7 @@ func listGroups(f *fleet, binary string) {
 	command := testkit.Command(binary, "group", "list",
 		"--endpoints", strings.Join(f.settings().Endpoints, ","), "--user", user+":"+password)
 	if output, err := command.CombinedOutput(); err != nil {
-		f.journal.fail("failed: tenure group list: %v: %s", err, output)
+		f.journal.failf("failed: tenure group list: %v: %s", err, output)
 	}
 }
 
@@ -82,6 +83,7 @@ func listGroups(f *fleet, binary string) {
 // in use, here every 5 s, so each process has to authenticate several times meanwhile. Simple tokens are the control.
 func TestRealEtcd_ExpiringTokensCostNoLock(t *testing.T) {
 	testkit.SkipUnlessSoak(t) // Each trial takes half a minute, and leases expire on a busy machine.
+	t.Parallel()
 
 	for range testkit.SoakTrials(t, 1) {
 		for _, kind := range []tokens{simpleTokens, jwtTokens} {
@@ -92,7 +94,7 @@ func TestRealEtcd_ExpiringTokensCostNoLock(t *testing.T) {
 				f := etcd.newFleet(ownClient)
 				defer f.stop()
 
-				for _, name := range strings.Fields("a b c d e f g h i") {
+				for name := range strings.FieldsSeq("a b c d e f g h i") {
 					startBusyHolder(f, name)
 				}
 
@@ -152,7 +154,7 @@ type realEtcd struct {
 	access    connect.Settings
 }
 
-func startRealEtcd(t *testing.T, kind tokens, jwtLifetime time.Duration) realEtcd {
+func startRealEtcd(t *testing.T, kind tokens, lifetimeOfJWT time.Duration) realEtcd {
 	// A busy disk must not make further nodes sick.
 	options := []etcdtest.Option{etcdtest.Defaults, func(config *embed.Config) { config.UnsafeNoFsync = true }}
 
@@ -161,7 +163,7 @@ func startRealEtcd(t *testing.T, kind tokens, jwtLifetime time.Duration) realEtc
 		require.NoError(t, os.WriteFile(key, []byte(strings.Repeat("k", 32)), 0o600))
 
 		options = append(options, func(config *embed.Config) {
-			config.AuthToken = "jwt,sign-method=HS256,priv-key=" + key + ",ttl=" + jwtLifetime.String()
+			config.AuthToken = "jwt,sign-method=HS256,priv-key=" + key + ",ttl=" + lifetimeOfJWT.String()
 		})
 	}
 

@@ -42,7 +42,7 @@ func (j *journal) setSick(isSick bool) {
 	j.isSick = isSick
 }
 
-func (j *journal) fail(format string, args ...any) {
+func (j *journal) failf(format string, args ...any) {
 	failure := fmt.Sprintf(format, args...)
 	j.logger("test").Error(failure)
 
@@ -55,7 +55,7 @@ func (j *journal) fail(format string, args ...any) {
 // failUnlessStopped records that work has ended, unless its process was told to stop.
 func (j *journal) failUnlessStopped(process context.Context, what string, reason error) {
 	if process.Err() == nil {
-		j.fail("%s: %v", what, reason)
+		j.failf("%s: %v", what, reason)
 	}
 }
 
@@ -73,13 +73,13 @@ func (j *journal) measure(operation string) (done func()) {
 	return sync.OnceFunc(func() {
 		took := time.Since(began).Round(time.Millisecond)
 		if j.limit > 0 && took > j.limit {
-			j.fail("slow: %s took %v", operation, took)
+			j.failf("slow: %s took %v", operation, took)
 		}
 
 		j.mu.Lock()
 		defer j.mu.Unlock()
 
-		j.took[operation] = append(j.took[operation], took.Seconds())
+		j.took[operation] = append(j.took[operation], float64(took.Milliseconds())/1000)
 	})
 }
 

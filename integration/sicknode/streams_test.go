@@ -49,7 +49,7 @@ func (n *node) whileLeaderExists(stream grpc.ServerStream, serve func(context.Co
 func (n *node) keepAlive(ctx context.Context, stream grpc.ServerStream) error {
 	store, err := pb.NewLeaseClient(n.store).LeaseKeepAlive(ctx, grpc.WaitForReady(true))
 	for err == nil {
-		err = n.relayKeepAlive(ctx, stream, store)
+		err = n.relayRenewal(ctx, stream, store)
 	}
 
 	if errors.Is(err, io.EOF) {
@@ -59,7 +59,7 @@ func (n *node) keepAlive(ctx context.Context, stream grpc.ServerStream) error {
 	return err
 }
 
-func (n *node) relayKeepAlive(ctx context.Context, stream grpc.ServerStream, store pb.Lease_LeaseKeepAliveClient) error {
+func (n *node) relayRenewal(ctx context.Context, stream grpc.ServerStream, store pb.Lease_LeaseKeepAliveClient) error {
 	request := new(pb.LeaseKeepAliveRequest)
 	if err := stream.RecvMsg(request); err != nil {
 		return err

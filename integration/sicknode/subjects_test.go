@@ -88,7 +88,7 @@ func checkGraceSurvives(f *fleet, m member) {
 
 	f.after = append(f.after, func() {
 		if createRevision() != original {
-			f.journal.fail("expired: grace of %s", m.id)
+			f.journal.failf("expired: grace of %s", m.id)
 		}
 	})
 }
@@ -195,10 +195,10 @@ func runStarts(f *fleet) {
 
 	for i, at := range []time.Duration{4 * time.Second, 12 * time.Second, 20 * time.Second} {
 		id := fmt.Sprint("newcomer", i)
-		group := tenure.NewGroup("orders", id)
+		m := member{id: id, group: tenure.NewGroup("orders", id), partitions: []string{"0"}}
 
 		var started func()
-		handle := func(ctx context.Context, _ *balancer.Partition) error {
+		m.handle = func(ctx context.Context, _ *balancer.Partition) error {
 			started()
 			<-ctx.Done()
 			f.journal.failUnlessStopped(f.ctx, "stopped: handler of "+id, context.Cause(ctx))
@@ -208,7 +208,7 @@ func runStarts(f *fleet) {
 
 		f.at(at, func() {
 			started = f.journal.measure("start")
-			f.startMember(f.ctx, member{id: id, group: group, partitions: []string{"0"}, handle: handle})
+			f.startMember(f.ctx, m)
 		})
 
 		// A member that never starts counts with the time that it has waited.
@@ -221,7 +221,7 @@ func connectCommand(f *fleet) {
 
 	client, err := f.connect("command", f.settings())
 	if err != nil {
-		f.journal.fail("failed: command: %v", err)
+		f.journal.failf("failed: command: %v", err)
 		return
 	}
 
