@@ -79,6 +79,14 @@ func (p *HTTP) Respond(handler http.Handler) {
 	p.route, p.cancel = context.WithCancel(context.Background())
 }
 
+// BeforeEach is [HTTP.Heal], but also calls hook before it forwards a request. The calls may be concurrent.
+func (p *HTTP) BeforeEach(hook func(*http.Request)) {
+	p.Respond(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		hook(r)
+		p.forward.ServeHTTP(w, r)
+	}))
+}
+
 // Heal forwards requests again.
 func (p *HTTP) Heal() { p.Respond(p.forward) }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,6 +18,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/connect"
 )
+
+// ReadLimit is the timeout for reading or changing records in etcd, including all retries.
+const ReadLimit = time.Minute
 
 // Settings select a command's etcd.
 type Settings struct {

@@ -11,7 +11,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // writeWindow is how long the doctor counts the checkpoints of running fleets. It equals the default checkpoint
@@ -27,7 +26,7 @@ const (
 
 // sample takes a sample of etcd's database, and reports whether any partition has an owner.
 func (e *examination) sample(ctx context.Context, previous cluster.Sample) (s cluster.Sample, owned bool, err error) {
-	all, err := admin.ListGroups(ctx, e.Store)
+	all, err := e.listGroups(ctx)
 	if err != nil {
 		return s, false, err
 	}
@@ -50,9 +49,11 @@ func (e *examination) compaction(ctx context.Context) {
 	// The write rate takes a second sample. Without owners there are no checkpoints to wait for.
 	if err == nil && owned {
 		waited := background.Pause(ctx, writeWindow-time.Since(first.At))
-		if waited {
-			last, _, err = e.sample(ctx, first)
+		if !waited || !e.etcdResponds(ctx) {
+			return
 		}
+
+		last, _, err = e.sample(ctx, first)
 	}
 
 	if err != nil {

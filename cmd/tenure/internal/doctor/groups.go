@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -25,7 +26,7 @@ const rebalanceTime = 3 * time.Second
 
 // groups examines all groups. If it finds problems, it checks again after [rebalanceTime], because some are transient.
 func (e *examination) groups(ctx context.Context) {
-	all, err := admin.ListGroups(ctx, e.Store)
+	all, err := e.listGroups(ctx)
 	if err != nil {
 		e.report(inspect.Problem, "groups", "cannot be read: "+err.Error(), "")
 		return
@@ -40,7 +41,12 @@ func (e *examination) groups(ctx context.Context) {
 		if slices.ContainsFunc(v.Findings(v, time.Now()), inspect.Finding.NeedsAttention) {
 			background.Pause(ctx, rebalanceTime)
 
-			again, err := admin.ListGroups(ctx, e.Store)
+			// Without a second look, we would report a rebalance as a problem.
+			if !e.etcdResponds(ctx) {
+				return
+			}
+
+			again, err := e.listGroups(ctx)
 			if err == nil {
 				all = again
 			}
@@ -49,7 +55,10 @@ func (e *examination) groups(ctx context.Context) {
 		}
 	}
 
-	admin.Recall(ctx, e.Store, e.Stale, all...)
+	bounded, cancel := context.WithTimeout(ctx, cluster.ReadLimit)
+	defer cancel()
+
+	admin.Recall(bounded, e.Store, e.Stale, all...)
 
 	for _, s := range all {
 		// If the group was created during the pause, we cannot tell which of its states are transient.
@@ -69,6 +78,14 @@ func (e *examination) groups(ctx context.Context) {
 		e.skippedEvents(keys, s.Group)
 		e.listSize(s)
 	}
+}
+
+// listGroups returns all groups. The store would retry that forever.
+func (e *examination) listGroups(ctx context.Context) ([]*groups.Snapshot, error) {
+	bounded, cancel := context.WithTimeout(ctx, cluster.ReadLimit)
+	defer cancel()
+
+	return admin.ListGroups(bounded, e.Store)
 }
 
 // defaultMaxRequestBytes is the default of etcd's --max-request-bytes. etcd does not report its setting.
