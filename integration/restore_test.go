@@ -139,7 +139,7 @@ func TestRestore_IsFollowedBehindProxy(t *testing.T) {
 
 	procedure.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 	etcd.Kill(0)
-	procedure.Restore(etcd, 1, proxyTTL, etcdtest.NewClusterID)
+	procedure.Restore(etcd, 1, proxyTTL)
 	f.awaitCaughtUp()
 
 	// A start needs only one of the proxies.

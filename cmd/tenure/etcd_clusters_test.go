@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure/integration/testkit"
@@ -121,10 +122,7 @@ func TestStrayNode_IsNotJoinedBehindOneAddress(t *testing.T) {
 	t.Parallel()
 
 	// The nodes advertise addresses that the fleet cannot reach.
-	f, etcd := newFleetOnThreeNodes(t, func(cfg *embed.Config) {
-		cfg.AdvertiseClientUrls = slices.Clone(cfg.AdvertiseClientUrls)
-		cfg.AdvertiseClientUrls[0].Host = etcdtest.FreeAddress(t)
-	})
+	f, etcd := newFleetOnThreeNodes(t, hideAddress(t))
 	service := faultproxy.New(t, strings.TrimPrefix(etcd.Endpoints()[1], "http://"))
 	f.endpoints = service.Addr()
 	f.ttl = 2 * runTTL
@@ -187,7 +185,7 @@ func TestRestore_IsFollowed(t *testing.T) {
 
 	// etcd is restored to all three nodes.
 	killAll(etcd)
-	steps.Restore(etcd, 3, f.ttl, etcdtest.NewClusterID)
+	steps.Restore(etcd, 3, f.ttl)
 	f.awaitBeatsAfterRestore(1)
 
 	// It is lost again, and restored to just one. That is enough for the running member, and for new commands.
@@ -200,6 +198,80 @@ func TestRestore_IsFollowed(t *testing.T) {
 	require.NotContains(t, member.stderr.String(), etcdHasLostData)
 	require.Equal(t, starts, f.countStarts(), "a partition has started over")
 	f.requireOneAtATime()
+}
+
+// An operator's own script may restore with the old token. Only the revision then tells the member of the restore.
+func TestRestore_WithSameClusterIDIsFollowed(t *testing.T) {
+	t.Parallel()
+
+	f, etcd := newFleetOnThreeNodes(t)
+	f.ttl = runTTL
+	member := f.runScript(beater)
+	f.awaitBeats(nil)
+	starts := f.awaitCheckpoints()
+	before := headerOf(t, etcd, 0)
+
+	steps := runbook.Read(t, "etcd-lost.md")
+	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
+	killAll(etcd)
+	steps.KeepToken()
+	steps.Restore(etcd, 3, f.ttl)
+	require.Equal(t, before.GetClusterId(), headerOf(t, etcd, 0).GetClusterId())
+
+	f.awaitBeatsAfterRestore(1)
+	require.NotContains(t, member.stderr.String(), etcdHasLostData)
+	require.Equal(t, starts, f.countStarts(), "a partition has started over")
+	f.requireOneAtATime()
+}
+
+// A restored cluster begins with a low Raft term. If it had the old ID, an old node could be elected, and would replace
+// the restored data with its own.
+func TestRestore_IsNotUndoneByOldNode(t *testing.T) {
+	t.Parallel()
+
+	for page, takeData := range map[string]func(*etcdtest.Processes, *runbook.Steps){
+		"etcd-lost.md": func(etcd *etcdtest.Processes, steps *runbook.Steps) {
+			steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
+			killAll(etcd)
+		},
+		"etcd-quorum-lost.md": func(etcd *etcdtest.Processes, steps *runbook.Steps) {
+			killAll(etcd)
+			steps.Run(1, "SURVIVOR_DATA_DIR="+etcd.Dir(0))
+		},
+	} {
+		t.Run(page, func(t *testing.T) {
+			t.Parallel()
+
+			f, etcd := newFleetOnAgedEtcd(t)
+			f.ttl = runTTL
+			f.runScript(beater)
+			f.awaitBeats(nil)
+			starts := f.awaitCheckpoints()
+			old := headerOf(t, etcd, 0)
+
+			// etcd is restored to two nodes. The third cannot be reached, so it keeps its disk.
+			steps := runbook.Read(t, page)
+			takeData(etcd, steps)
+			steps.Restore(etcd, 2, f.ttl)
+			f.awaitBeatsAfterRestore(1)
+			restored := headerOf(t, etcd, 0)
+
+			// It returns, and has the time for several elections.
+			etcd.Launch(2)
+			awaitServed(t, etcd.Config(2).ListenPeerUrls[0].String()+"/version", "etcdserver")
+			f.awaitMoreBeats(10)
+
+			for node := range 2 {
+				require.GreaterOrEqual(t, headerOf(t, etcd, node).GetRevision(), restored.GetRevision())
+			}
+
+			f.requireOneAtATime()
+			require.Equal(t, starts, f.countStarts(), "a partition has started over")
+
+			// With the old ID, it wins only about half of the time. It must not be able to.
+			require.NotEqual(t, old.GetClusterId(), restored.GetClusterId())
+		})
+	}
 }
 
 // An operator restores a backup to the lost node alone. Its revision has jumped, but the real cluster still runs.
@@ -223,8 +295,8 @@ func TestRestore_BesideRunningClusterIsNotFollowed(t *testing.T) {
 	require.NotContains(t, member.stderr.String(), followsSuccessor)
 }
 
-// The real nodes are lost after a stray node has appeared, and the operator restores etcd to its machine. With the same
-// flags, the restored cluster has the stray one's ID, at an endpoint that the member has dropped.
+// The real nodes are lost after a stray node has appeared, and the operator restores etcd to its machine. With the old
+// token, the restored cluster has the stray one's ID, at an endpoint that the member has dropped.
 func TestRestore_OnStrayNodeIsFollowed(t *testing.T) {
 	t.Parallel()
 
@@ -242,6 +314,7 @@ func TestRestore_OnStrayNodeIsFollowed(t *testing.T) {
 	member.logged(continuesWithOurs, 1)
 
 	killAll(etcd)
+	steps.KeepToken()
 	steps.Restore(etcd, 1, f.ttl)
 	f.awaitBeatsAfterRestore(1)
 
@@ -323,6 +396,55 @@ func TestDev_IsWipedUnderRunningMember(t *testing.T) {
 func formOwnCluster(etcd *etcdtest.Processes) {
 	etcd.Wipe(0, etcdtest.Alone)
 	etcd.Restart(0)
+}
+
+// newFleetOnAgedEtcd is [newFleetOnThreeNodes] with an etcd that has had elections, and has compacted its Raft log.
+func newFleetOnAgedEtcd(t *testing.T) (*fleet, *etcdtest.Processes) {
+	t.Helper()
+
+	f, etcd := newFleetOnThreeNodes(t, func(cfg *embed.Config) {
+		cfg.SnapshotCount = 100
+		cfg.SnapshotCatchUpEntries = 50
+	})
+
+	for range 3 {
+		etcd.RestartAll()
+	}
+
+	client := etcd.Client(t)
+	for range 300 {
+		// On a busy machine, an election can fail a write.
+		require.Eventually(t, func() bool {
+			_, err := client.Put(t.Context(), "key", "")
+			return err == nil
+		}, harness.Timeout, time.Millisecond)
+	}
+
+	return f, etcd
+}
+
+// headerOf returns the header of a node's status.
+func headerOf(t *testing.T, etcd *etcdtest.Processes, node int) *pb.ResponseHeader {
+	t.Helper()
+
+	status, err := etcd.Client(t).Status(harness.Context(t), etcd.Endpoints()[node])
+	require.NoError(t, err)
+
+	return status.Header
+}
+
+// awaitMoreBeats waits until each partition has had n more beats.
+func (f *fleet) awaitMoreBeats(n int) {
+	f.t.Helper()
+
+	wanted := make(map[string]int)
+	for _, id := range f.ids {
+		wanted[id] = len(f.read(id)) + n
+	}
+
+	isBehind := func(id string) bool { return len(f.read(id)) < wanted[id] }
+	require.Eventually(f.t, func() bool { return !slices.ContainsFunc(f.ids, isBehind) }, harness.Timeout,
+		100*time.Millisecond, "the workers have stopped")
 }
 
 func killAll(etcd *etcdtest.Processes) {

@@ -113,7 +113,7 @@ type process struct {
 }
 
 // StartProcesses runs an etcd cluster of n nodes in separate processes until the test ends. The test binary's TestMain
-// must call [RunMember]. Options can change only these settings: timing, fsync, the snapshot count, the limits on
+// must call [RunMember]. Options can change only these settings: timing, fsync, the Raft log's size, the limits on
 // operations and request bytes, the quota, the kind and lifetime of tokens, the advertised URLs, and those of the
 // cluster's membership.
 func StartProcesses(tb testing.TB, n int, options ...Option) *Processes {
@@ -173,7 +173,7 @@ func writeConfig(tb testing.TB, cfg *embed.Config) string {
 		"heartbeat-interval": cfg.TickMs, "election-timeout": cfg.ElectionMs, "unsafe-no-fsync": cfg.UnsafeNoFsync,
 		"max-txn-ops": cfg.MaxTxnOps, "max-request-bytes": cfg.MaxRequestBytes, "snapshot-count": cfg.SnapshotCount,
 		"quota-backend-bytes": cfg.QuotaBackendBytes, "auth-token-ttl": cfg.AuthTokenTTL, "bcrypt-cost": cfg.BcryptCost,
-		"auth-token": cfg.AuthToken,
+		"auth-token": cfg.AuthToken, "snapshot-catchup-entries": cfg.SnapshotCatchUpEntries,
 	})
 	require.NoError(tb, err)
 	file := cfg.Dir + ".json"
@@ -323,6 +323,13 @@ func (p *Processes) RestartFirst(n int) {
 func (p *Processes) Restart(i int) {
 	p.tb.Helper()
 	p.restart(p.all[i : i+1])
+}
+
+// Launch starts the i-th etcd node, which must not be running. Unlike [Processes.Restart], it does not wait for a
+// quorum.
+func (p *Processes) Launch(i int) {
+	p.tb.Helper()
+	require.NoError(p.tb, p.all[i].start())
 }
 
 // Replace shuts down the i-th etcd node and restarts it from another binary, with the same data and ports. The options

@@ -80,6 +80,16 @@ func (s *Steps) Run(n int, variables ...string) {
 	require.NoError(s.tb, err, "block %d: %s", n, output)
 }
 
+// KeepToken makes [Steps.Restore] use the nodes' own --initial-cluster-token, against the runbook. The restored cluster
+// then has the ID that they would form.
+func (s *Steps) KeepToken() {
+	s.tb.Helper()
+
+	flag := regexp.MustCompile(`--initial-cluster-token ".*"`)
+	require.Regexp(s.tb, flag, s.blocks[2])
+	s.blocks[2] = flag.ReplaceAllLiteralString(s.blocks[2], `--initial-cluster-token "$ETCD_INITIAL_CLUSTER_TOKEN"`)
+}
+
 // Restore runs steps 2 to 4 of a runbook that restores etcd, whose nodes must be stopped. It restores and starts only
 // the first n of them, with the given options. ttl is the longest TTL in use.
 func (s *Steps) Restore(etcd *etcdtest.Processes, n int, ttl time.Duration, options ...etcdtest.Option) {
