@@ -22,9 +22,12 @@ func formerLeaders() []Defect {
 		{"Trust is extended although the holdover was not renewed", []build.Edit{
 			edit("lease", "renew.go", `err = <-holdoverErr`, `_ = holdoverErr`),
 		}, Finder{"lease", "TestHoldover_OutlastsTrust"}},
-		{"A holdover's keepalive is not retried", []build.Edit{
-			edit("lease", "holdover.go", `maxHoldoverRetries = 3`, `maxHoldoverRetries = 0`),
-		}, Finder{"lease", "TestHoldover_IsRenewedDespiteStalledNode"}},
+		{"A holdover is lost if a former leader denies it", []build.Edit{
+			edit("lease", "holdover.go", `response.GetHeader().GetRaftTerm() < h.raftTerm`, `false`),
+		}, Finder{"lease", "TestHoldover_OutlastsFormerLeaderThatDeniesItsLease"}},
+		{"A lease is lost if a former leader denies it", []build.Edit{
+			edit("lease", "renew.go", `left <= 0 && renewalRaftTerm < t.grantedIn`, `false`),
+		}, Finder{"lease", "TestLock_OutlastsFormerLeaderThatDeniesItsLease"}},
 		{"A holdover is revoked before the handlers have stopped", []build.Edit{
 			edit("lease", "handover.go", `defaults.StopTimeout(t.ttl)-latency`, `0*defaults.StopTimeout(t.ttl)`),
 		}, members},

@@ -150,7 +150,10 @@ func TestRotation_SkipsNoMajority(t *testing.T) {
 			require.InDelta(t, 11, n.requests.Load(), 1)
 		}
 
+		// The first node that has a leader again does not get all requests.
 		nodes[1].rejects.Store(false)
+		require.Equal(t, 20, countFailures(t, client, 30))
+
 		nodes[2].rejects.Store(false)
 		require.LessOrEqual(t, countFailures(t, client, 30), 1)
 	})
