@@ -18,7 +18,7 @@ func sickNodes() []Defect {
 			edit(etcdrpc, "rotation.go", `2*suspects < len(r.nodes)`, `suspects < len(r.nodes)`),
 		}, Finder{etcdrpc, "TestRotation_SkipsNoMajority"}},
 		{"Only health checks look for a hung node", []build.Edit{
-			edit(etcdrpc, "hedge.go", `isOneSilent || !isOneIdle {`, `true {`),
+			edit(etcdrpc, "hedge.go", `return isOneSilent && fastest < hungResponse/2`, `return false`),
 		}, Finder{etcdrpc, "TestRequestToken_AvoidsIsolatedNode"}},
 	}
 }
