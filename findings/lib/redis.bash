@@ -11,3 +11,16 @@ start_redis() {
     usr/bin/redis-server --bind 127.0.0.1 --port "${1:-0}" --unixsocket "$REDIS_SOCKET" --save '' >log 2>&1 &
   until [[ -S $REDIS_SOCKET ]]; do kill -0 $! || { cat log >&2; exit 1; }; sleep 0.1; done
 }
+
+# start_redis_nodes starts three independent servers, whose sockets are nodeN/redis.socket, and exports the process ID
+# of the third as THIRD_PID.
+start_redis_nodes() {
+  local node
+  for node in 1 2 3; do
+    mkdir "node$node"
+    cd "node$node" || exit
+    start_redis 0
+    cd ..
+  done
+  export THIRD_PID=$!
+}
