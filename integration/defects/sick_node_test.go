@@ -12,7 +12,7 @@ func sickNodes() []Defect {
 			edit(etcdrpc, "hedge.go", `maxRepeats = 2`, `maxRepeats = 0`),
 		}, Finder{etcdrpc, "TestHedge_RepeatsRejectedRequestTwice"}},
 		{"A node that has held a request keeps its turn", []build.Edit{
-			edit(etcdrpc, "rotation.go", `, isUnanswered(err) && time.Since(t.pickedAt) >= heldAfter:`, `:`),
+			edit(etcdrpc, "rotation.go", `, isUnanswered(err) && took >= max(heldAfter, heldFactor*r.latency):`, `, took < 0:`),
 		}, Finder{etcdrpc, "TestRotation_SkipsNodeThatHasHeldRequest"}},
 		{"A majority of the nodes is skipped", []build.Edit{
 			edit(etcdrpc, "rotation.go", `2*suspects < len(r.nodes)`, `suspects < len(r.nodes)`),

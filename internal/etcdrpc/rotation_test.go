@@ -17,6 +17,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // These tests have etcd's real client and gRPC's real balancer, so they fail if a new release of gRPC no longer tells
@@ -30,6 +32,7 @@ type memoryNode struct {
 	listener *bufconn.Listener
 
 	holds, rejects atomic.Bool
+	delay          atomic.Int64 // of each response, in nanoseconds
 	requests       atomic.Int32
 }
 
@@ -44,7 +47,7 @@ func (n *memoryNode) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse
 		return nil, ctx.Err()
 	}
 
-	return &pb.TxnResponse{}, nil
+	return &pb.TxnResponse{}, retry.Sleep(ctx, time.Duration(n.delay.Load()))
 }
 
 // addressedConn gives an in-memory connection the address of its node.
@@ -135,6 +138,27 @@ func TestRotation_SkipsNodeThatHasRejectedRequest(t *testing.T) {
 	withNodes(t, func(t *testing.T, client *clientv3.Client, nodes []*memoryNode) {
 		nodes[0].rejects.Store(true)
 		require.Equal(t, 1, countFailures(t, client, 30))
+	})
+}
+
+func TestRotation_SkipsNoNodeForSlowLink(t *testing.T) {
+	withNodes(t, func(t *testing.T, client *clientv3.Client, nodes []*memoryNode) {
+		for _, n := range nodes {
+			n.delay.Store(int64(400 * time.Millisecond))
+		}
+		require.Zero(t, countFailures(t, client, 3))
+
+		// A request is canceled just before its response, as if a copy had overtaken it.
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(399*time.Millisecond, cancel)
+		_, err := client.Txn(ctx).Commit()
+		require.ErrorIs(t, err, context.Canceled)
+
+		// Each node keeps its turn.
+		require.Zero(t, countFailures(t, client, 29))
+		for _, n := range nodes {
+			require.EqualValues(t, 12, n.requests.Load())
+		}
 	})
 }
 
