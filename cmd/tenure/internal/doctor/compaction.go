@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -65,16 +64,7 @@ func (e *examination) compaction(ctx context.Context) {
 }
 
 func judgeCompaction(f cluster.Forecast) inspect.Finding {
-	const atQuota = "At the quota, etcd rejects the writes of all programs."
-
-	// etcd keeps up to twice its retention. Recommend an hour only if two hours of writes fit in half of the quota.
-	retention := "1h"
-	if f.Quota > 0 && f.BytesPerSecond*4*hour > float64(f.Quota) {
-		retention = "5m"
-	}
-
 	finding := inspect.Finding{Severity: inspect.Warning, About: "compaction"}
-	flags := "--auto-compaction-mode=periodic --auto-compaction-retention=" + retention
 
 	switch {
 	case f.Compacts():
@@ -86,40 +76,50 @@ func judgeCompaction(f cluster.Forecast) inspect.Finding {
 
 		return finding
 	case f.Compacted == 0:
-		// An etcd that is not yet due for its first compaction looks the same as an etcd that will never compact. It
-		// still does after one retention period, when it compacts up to the revision with which it started.
-		finding.What = "etcd has never compacted its history"
-		finding.Do = []advice.Advice{
-			advice.Text("etcd does not report whether auto-compaction is on, so check its flags."),
-			advice.Text("If it is off, which is the default, start etcd with " + flags + ". " + atQuota),
-			advice.Text("If it is on, as in the development etcd and in Tenure's manifest for Kubernetes, this " +
-				"warning ends within two retention periods of the first write."),
-		}
+		finding.What = "etcd has not compacted its history yet"
 	default:
 		finding.What = "etcd has not compacted the writes of about " + roughly(f.HistorySeconds)
-		finding.Do = inspect.Say("Start etcd with " + flags + ". " + atQuota +
-			" If these flags are set, shorten the retention, or raise --quota-backend-bytes.")
 	}
 
-	if f.BytesPerSecond == 0 || f.Quota == 0 {
-		return finding
+	if f.BytesPerSecond != 0 && f.Quota != 0 {
+		limit := "its quota of " + bytes(f.Quota)
+		if f.QuotaAssumed {
+			limit = "the default quota of " + bytes(f.Quota)
+		}
+
+		finding.What += fmt.Sprintf(". At %s an hour, it reaches %s in about %s", bytes(int64(f.BytesPerSecond*hour)),
+			limit, roughly(f.SecondsLeft))
+
+		// An etcd with less than an hour of history may just not be due for its first compaction.
+		isOverdue := f.HistorySeconds > hour
+		if f.SecondsLeft < hour || (isOverdue && f.SecondsLeft < week) {
+			finding.Severity = inspect.Problem
+		}
 	}
 
-	limit := "its quota of " + bytes(f.Quota)
-	if f.QuotaAssumed {
-		limit = "the default quota of " + bytes(f.Quota)
-	}
-
-	finding.What += fmt.Sprintf(". At %s an hour, it reaches %s in about %s", bytes(int64(f.BytesPerSecond*hour)), limit,
-		roughly(f.SecondsLeft))
-
-	// An etcd with less than an hour of history may just not be due for its first compaction.
-	isOverdue := f.HistorySeconds > hour
-	if f.SecondsLeft < hour || (isOverdue && f.SecondsLeft < week) {
-		finding.Severity = inspect.Problem
-	}
-
+	finding.Do = inspect.Say(compactionAdvice(f, finding.Severity))
 	return finding
+}
+
+// compactionAdvice returns what to do about an etcd that does not compact, or has not yet.
+func compactionAdvice(f cluster.Forecast, severity inspect.Severity) string {
+	// etcd keeps up to twice its retention. Recommend an hour only if two hours of writes fit in half of the quota.
+	retention := "1h"
+	fillsQuickly := f.Quota > 0 && f.BytesPerSecond*4*hour > float64(f.Quota)
+	if fillsQuickly {
+		retention = "5m"
+	}
+
+	// An etcd that is not yet due for its first compaction looks the same as an etcd that will never compact. It still
+	// does after one retention period, when it compacts up to the revision with which it started.
+	canWait := severity != inspect.Problem && !fillsQuickly
+	if f.Compacted == 0 && canWait {
+		return "That is normal in its first two hours. If it is older, check that auto-compaction is on: see docs/etcd.md."
+	}
+
+	return "Start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=" + retention + ". At the " +
+		"quota, etcd rejects the writes of all programs. If these flags are set, shorten the retention, or raise " +
+		"--quota-backend-bytes."
 }
 
 // roughly formats an estimate.

@@ -18,8 +18,21 @@ func TestJudgeCompaction_DoesNotAssumeFlagsOfNewEtcd(t *testing.T) {
 	found := judgeCompaction(cluster.NewForecast(idle, idle))
 
 	require.Equal(t, inspect.Warning, found.Severity)
-	require.Contains(t, found.Do[0].Text, "etcd does not report whether auto-compaction is on")
-	require.Contains(t, fmt.Sprint(found.Do), "manifest for Kubernetes, this warning ends within two retention periods")
+	require.Equal(t, inspect.Say("That is normal in its first two hours. If it is older, check that auto-compaction "+
+		"is on: see docs/etcd.md."), found.Do)
+}
+
+// A new etcd will be full in 90 minutes, so the operator cannot wait for two hours.
+func TestJudgeCompaction_DoesNotCallQuickGrowthNormal(t *testing.T) {
+	t.Parallel()
+
+	found := judgeCompaction(cluster.Forecast{
+		Sample:         cluster.Sample{Revision: 3000, Quota: 2 << 30},
+		BytesPerSecond: float64(2<<30) / (1.5 * hour), HistorySeconds: 60, SecondsLeft: 1.5 * hour,
+	})
+
+	require.NotContains(t, fmt.Sprint(found.Do), "normal")
+	require.Contains(t, fmt.Sprint(found.Do), "--auto-compaction-retention=5m")
 }
 
 // An etcd has kept the writes of a day, and has room for another day. That is a problem, with the flags that fix it.
