@@ -113,3 +113,24 @@ func TestMemberCordon_LetsNewMemberStartIdle(t *testing.T) {
 	f.operate("member drain orders/billing gray").require(t, 0)
 	require.Equal(t, map[string]int{"green": 6}, f.shares())
 }
+
+func TestMemberDrain_ExplainsOnlyLongWait(t *testing.T) {
+	t.Parallel()
+
+	// The only member is drained, so its partition cannot move.
+	f := newFleet(t, 1)
+	f.run("--owner-id", "a", "--", "sh", "-c", beater)
+	f.awaitBeats(nil)
+
+	// At first, the progress names no obstacle.
+	brief := f.operate("member drain orders/billing a --timeout 1ms")
+	brief.require(t, exitFailure, "draining: waiting for 1 partition\n")
+	require.NotContains(t, brief.stderr, "1 left")
+
+	// A command that keeps waiting explains why, even if the group does not change.
+	long := f.startOperator("member drain orders/billing a")
+	long.logged("draining: 1 left (0): partition 0 is unowned: a is drained", 1)
+
+	f.run("--owner-id", "b", "--", "sh", "-c", beater)
+	require.NoError(t, long.ended())
+}
