@@ -14,8 +14,11 @@ import (
 )
 
 const cordonHelp = `Cordon members, so that they are assigned no more partitions. They keep the partitions that they
-own, up to their share. The cordon applies to the owner ID and survives restarts. It lasts until
-"tenure member uncordon", or for the duration given by --for.
+own, up to their share. The cordon lasts until "tenure member uncordon", or for the duration given
+by --for.
+
+It applies to the owner ID, so it survives a restart only if that ID is fixed, as with --owner-id.
+The default ID is random.
 
 To let a new fleet start idle, cordon its owner IDs with --force before you start it.`
 
@@ -71,8 +74,11 @@ func (s *operation) uncordon(members []string) error {
 
 const drainHelp = `Move all partitions of the given members to other members, and wait until those own them. Each
 partition's handler finishes first, so no event is repeated. A job's part may instead finish, or wait
-for another member's capacity. The drain applies to the owner ID and survives restarts. It lasts
-until "tenure member uncordon", or for the duration given by --for.
+for another member's capacity. The drain lasts until "tenure member uncordon", or for the duration
+given by --for.
+
+It applies to the owner ID, so it survives a restart only if that ID is fixed, as with --owner-id.
+The default ID is random, so the restarted process gets its share again.
 
 Exit status 1 means that after --timeout the members still owned partitions, or that no other member
 had taken them. The drain continues regardless. Repeat the command to wait again.`
