@@ -130,7 +130,7 @@ func TestPause_ByOwnerIsReportedAsProblem(t *testing.T) {
 
 	shown := s.command("partition", "show", "shop/orders", "0").stdout
 	require.Contains(t, shown, "the stream has gone back")
-	require.NotContains(t, shown, "No failing event is lost")
+	require.NotContains(t, shown, "not lost")
 
 	s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "20").require(t, exitUsage, "19 or earlier")
 	r := s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "19")

@@ -38,6 +38,10 @@ func TestDoctor_HealthyFleet(t *testing.T) {
 	f := newFleet(t, 3)
 	f.run("--owner-id", "a", "--", "sh", "-c", beater)
 	f.awaitBeats(nil)
+	require.Eventually(t, func() bool {
+		return strings.Contains(f.operate("checkpoint list orders/billing -o json").stdout, "sequence_number")
+	}, time.Minute, 50*time.Millisecond)
+
 	r := f.operate("doctor -o json")
 	r.require(t, exitOK)
 	found := findings(t, r)
@@ -46,8 +50,7 @@ func TestDoctor_HealthyFleet(t *testing.T) {
 	group := found["local/orders/billing"][0]
 	require.Equal(t, "3 partitions, 3 owned, by 1 member", group.What)
 	require.Equal(t, inspect.Note, group.Severity)
-	require.Contains(t, r.stdout, "The lag of some or all partitions is unknown")
-	require.Contains(t, r.stdout, "tenure top local/orders/billing")
+	require.Equal(t, inspect.Say("Lag: unknown."), group.Do)
 	delete(found, group.About)
 
 	for about, all := range found {

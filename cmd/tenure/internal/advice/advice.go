@@ -18,7 +18,8 @@ type Advice struct {
 	Command string `json:"command,omitempty"`
 
 	line     shell.Line
-	connects bool // the command is tenure's, and uses etcd
+	name     string // of the command, without operands and flags
+	connects bool   // the command is tenure's, and uses etcd
 }
 
 // Text returns advice without a command.
@@ -27,13 +28,24 @@ func Text(text string) Advice { return Advice{Text: text} }
 // Run returns the advice to run a command, such as "tenure partition list". It quotes and appends the operands, which
 // may begin with a dash. To add flags, use [Advice.With].
 func Run(text, command string, operands ...string) Advice {
-	a := Advice{Text: text, line: shell.Command(command, operands...), connects: strings.HasPrefix(command, "tenure ")}
+	a := Advice{
+		Text:     text,
+		line:     shell.Command(command, operands...),
+		name:     command,
+		connects: strings.HasPrefix(command, "tenure "),
+	}
+
 	return a.With()
 }
 
 // Help returns the advice to read the help of a command, such as "tenure peek".
 func Help(text, command string) Advice {
 	return Advice{Text: text, line: shell.Command(command)}.With("--help")
+}
+
+// AsHelp turns the advice to run a command into the advice to read its help. The text gains the reason.
+func (a Advice) AsHelp(reason string) Advice {
+	return Help(strings.TrimSuffix(a.Text, ":")+" ("+reason+"):", a.name)
 }
 
 // With returns the advice with flags and their values added to its command. It quotes them.

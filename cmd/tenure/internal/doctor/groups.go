@@ -143,8 +143,8 @@ func (e *examination) reportSummary(v *inspect.View) {
 		return
 	}
 
-	if unknown := v.Unknown(); unknown != "" {
-		e.advise(inspect.Note, g.Group, text, advice.Text(unknown), inspect.WatchGroup(g.Group))
+	if unknown := v.Unknown(); len(unknown) > 0 {
+		e.advise(inspect.Note, g.Group, text, unknown...)
 		return
 	}
 

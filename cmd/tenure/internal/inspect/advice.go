@@ -7,7 +7,9 @@ import (
 
 	"github.com/charmbracelet/x/ansi"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // ListGroups returns the advice to list the groups.
@@ -23,9 +25,15 @@ func ListPartitions(group string) advice.Advice {
 	return advice.Run("To list the partitions:", "tenure partition list", group)
 }
 
-// WatchGroup returns the advice to watch a group over time.
-func WatchGroup(group string) advice.Advice {
+// watchGroup returns the advice to watch a group over time.
+func watchGroup(group string) advice.Advice {
 	return advice.Run("To watch the group over time:", "tenure top", group)
+}
+
+// askHub returns the advice to read the lags of a group from its event hub.
+func askHub(group tenure.Group) advice.Advice {
+	return advice.Run("Lag: unknown. To ask the event hub:", "tenure partition list", group.String()).
+		With(record.HubFlags(group)...)
 }
 
 // ShowError returns the advice to read the error of a partition.
@@ -57,6 +65,9 @@ type target struct {
 	group string
 	ids   []string // at least one
 
+	// isPartial means that the finding is about more partitions than ids, too many for a command line.
+	isPartial bool
+
 	// detailed means that the reader already sees the partitions' details, and needs no pointer to them.
 	detailed bool
 }
@@ -64,57 +75,84 @@ type target struct {
 // operands returns the arguments GROUP PARTITION... of a command.
 func (t target) operands() []string { return append([]string{t.group}, t.ids...) }
 
+// orHelp returns a step whose command has the target's operands. If they are only some of the partitions, the command
+// would succeed and leave the others as they are, so the step points to its help instead.
+func (t target) orHelp(step advice.Advice) advice.Advice {
+	if t.isPartial {
+		return step.AsHelp("too many partitions to name here")
+	}
+
+	return step
+}
+
 // restart returns the advice to restart hung handlers. A graceful release would wait for them, and needs another
 // member.
 func (t target) restart() advice.Advice {
-	return advice.Run("If it hangs, restart it, which discards its work since the last checkpoint:",
-		"tenure partition release", t.operands()...).With("--force")
+	return t.orHelp(advice.Run("If it hangs, restart it, which discards its work since the last checkpoint:",
+		"tenure partition release", t.operands()...).With("--force"))
 }
 
-// remedy returns what to do about partitions in a failing state.
-func (c Condition) remedy(t target, isExpiring bool, now time.Time) []advice.Advice {
-	safe := "No failing event is lost. "
-	if isExpiring {
-		safe = ""
-	}
-
-	var all []advice.Advice
-	switch {
-	case c.State == Failed:
-		all = steps(advice.Run("Retry after a fix, and run the job again if it has ended:", "tenure partition retry",
-			t.operands()...))
-	case c.Paused:
-		all = steps(advice.Run("Its owner has paused it. Events may be missed or applied twice unless you have done what "+
-			"the reason says. Then:", "tenure partition resume", t.operands()...))
-	case c.Hung:
-		all = Say(safe + "It is not retried until that call returns. Restart " + c.FailedOn + ", as a liveness probe " +
-			"does after a minute, and make the handler respect its context.")
-	case c.RetryAt.IsZero():
-		all = steps(advice.Run(safe+"To retry immediately:", "tenure partition retry", t.operands()...))
-	case c.RetryAt.Sub(now) >= time.Second:
-		all = steps(advice.Run(safe+"Its handler has asked for a delay, so the next retry is in "+span(c.RetryAt.Sub(now))+
-			". If that delay is wrong:", "tenure partition retry", t.operands()...))
-	default:
-		// The record is not rewritten for each short delay, so another one may be pending.
-		all = Say(safe + "It is retried after the delay that its handler asks for.")
-	}
+// remedy returns what to do about partitions in a failing state, of which p is an example.
+func (v *View) remedy(p Partition, t target, now time.Time) []advice.Advice {
+	c := p.Condition
+	all := steps(p.retryStep(t, now))
 
 	if c.Output != "" && !t.detailed {
 		all = append(all, ShowError(t.group, t.ids[0]))
 	}
 
-	// A worker or a plain handler does not report which event fails.
-	if c.Event == nil && c.State == Failing && t.detailed {
+	// A worker or a plain handler does not report which event fails. If it has no checkpoint, it may have no events.
+	mayHaveEvents := v.Snapshot.Members[c.FailedOn].Consumer || p.Checkpoint != nil
+	failsAtUnknownEvent := c.State == Failing && c.Event == nil && mayHaveEvents
+	if failsAtUnknownEvent && t.detailed {
 		all = append(all, advice.Help("If an event can never be handled, see:", "tenure event skip"))
 	}
 
 	// A skip would not end a hung call.
 	if c.Event != nil && !c.Hung {
-		all = append(all, advice.Run("If the event can never be handled, skip it:", "tenure event skip",
+		scope := ""
+		if len(t.ids) > 1 {
+			scope = ", in one partition at a time"
+		}
+
+		all = append(all, advice.Run("If the event can never be handled, skip it"+scope+":", "tenure event skip",
 			t.group, t.ids[0], strconv.FormatInt(*c.Event, 10)))
 	}
 
 	return all
+}
+
+// retryStep returns when partitions that fail like p are retried, or how to retry them.
+func (p Partition) retryStep(t target, now time.Time) advice.Advice {
+	c := p.Condition
+
+	// Only a consumer names an event. Other handlers may have none, and decide for themselves what they repeat.
+	safe := ""
+	if c.Event != nil && !p.IsExpiring {
+		safe = "The event is retried, not lost. "
+	}
+
+	switch {
+	case c.State == Failed:
+		return t.orHelp(advice.Run("Retry after a fix, and run the job again if it has ended:", "tenure partition retry",
+			t.operands()...))
+	case c.Paused:
+		return t.orHelp(advice.Run("Its owner has paused it. Events may be missed or applied twice unless you have done "+
+			"what the reason says. Then:", "tenure partition resume", t.operands()...))
+	case c.Hung:
+		return advice.Text("It is not retried until that call returns. Restart " + c.FailedOn + ", as a liveness probe " +
+			"does after a minute, and make the handler respect its context.")
+	case c.RetryAt.IsZero() && t.isPartial:
+		return advice.Text("They are retried automatically, by default with a backoff of up to a minute.")
+	case c.RetryAt.IsZero():
+		return advice.Run(safe+"To retry immediately:", "tenure partition retry", t.operands()...)
+	case c.RetryAt.Sub(now) >= time.Second:
+		return t.orHelp(advice.Run(safe+"Its handler has asked for a delay, so the next retry is in "+
+			span(c.RetryAt.Sub(now))+". If that delay is wrong:", "tenure partition retry", t.operands()...))
+	}
+
+	// The record is not rewritten for each short delay, so another one may be pending.
+	return advice.Text(safe + "The next retry follows the delay that its handler asks for.")
 }
 
 // Advise adds advice. A command has its own line.

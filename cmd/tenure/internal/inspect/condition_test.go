@@ -40,9 +40,9 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 	now := time.Now()
 
 	for delay, want := range map[time.Duration]string{
-		10 * time.Minute: "No failing event is lost. Its handler has asked for a delay, so the next retry is in 10m00s. " +
-			"If that delay is wrong:\n  tenure partition retry local/orders/billing 7",
-		-time.Second: "No failing event is lost. It is retried after the delay that its handler asks for.",
+		10 * time.Minute: "The event is retried, not lost. Its handler has asked for a delay, so the next retry is in " +
+			"10m00s. If that delay is wrong:\n  tenure partition retry local/orders/billing 7",
+		-time.Second: "The event is retried, not lost. The next retry follows the delay that its handler asks for.",
 	} {
 		v := New(failingOn(groups.Failure{
 			OwnerID: "b", SequenceNumber: new(int64(42)), RetryAt: now.Add(delay), Limit: groups.LimitBufferBytes, Key: "m0",
@@ -58,12 +58,12 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 
 func TestCondition_PromisesNoSafetyWhileEventsExpire(t *testing.T) {
 	t.Parallel()
-	v := New(failingOn(groups.Failure{OwnerID: "b", Count: 1}))
+	v := New(failingOn(groups.Failure{OwnerID: "b", Count: 1, SequenceNumber: new(int64(42))}))
 	v.markExpiring(map[string]bool{"7": true})
 
 	findings := fmt.Sprint(v.Of(v.Partitions[0], time.Now()))
 	require.Contains(t, findings, "To retry immediately")
-	require.NotContains(t, findings, "No failing event is lost")
+	require.NotContains(t, findings, "not lost")
 }
 
 func TestCondition_SlowKeyIsNoFailure(t *testing.T) {
@@ -114,7 +114,7 @@ func TestCondition_HandlerIgnoresItsContext(t *testing.T) {
 		Severity: Problem,
 		About:    "local/orders/billing",
 		What:     "partition 7 is failing: its handler ignores its canceled context: stalled",
-		Do: Say("No failing event is lost. It is not retried until that call returns. Restart b, as a liveness probe " +
+		Do: Say("It is not retried until that call returns. Restart b, as a liveness probe " +
 			"does after a minute, and make the handler respect its context."),
 	}}, v.Findings(v, time.Now()))
 }

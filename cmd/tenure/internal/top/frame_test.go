@@ -23,7 +23,7 @@ func sampleFrame() *frame {
 	f := &frame{
 		name: "tenure top",
 		at:   at,
-		Live: inspect.Live{View: &inspect.View{Rate: 1234.5, Summary: inspect.Group{
+		Live: inspect.Live{View: &inspect.View{Snapshot: new(groups.Snapshot), Rate: 1234.5, Summary: inspect.Group{
 			Group: "local/orders/billing", Partitions: 30, Owned: 28, Unowned: 1, Members: 3, Paused: 1, Revision: 98765,
 			Planner: "pod-2", PlannerSince: ago(2 * time.Hour),
 		}}},
@@ -41,10 +41,10 @@ func sampleFrame() *frame {
 		p := inspect.Partition{
 			ID: strconv.Itoa(i), OwnerID: owners[i%3], Since: ago(time.Duration(i) * time.Minute), Reason: "released by pod-7",
 			Checkpoint: &inspect.Checkpoint{SequenceNumber: &sequence, WrittenAt: ago(time.Duration(i) * time.Second)},
-			Rate:       float64(i) * 2.5,
+			Rate:       float64(i) * 2.5, PreviousOwner: "pod-7",
 		}
 		if i == 7 {
-			p.OwnerID, p.Since, p.Reason = "", time.Time{}, ""
+			p.OwnerID, p.Since, p.Reason, p.PreviousOwner = "", time.Time{}, "", ""
 			p.State, p.Condition = "paused", inspect.Condition{State: inspect.Paused, Reason: "poisoned"}
 			p.Controls = []inspect.Control{{Kind: "pause", Control: groups.Control{Reason: "poisoned"}}}
 		}

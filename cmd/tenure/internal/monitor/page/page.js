@@ -391,7 +391,7 @@ const showPartition = () => {
   setText($("#partition-title"), `Partition ${p.partition}`);
   const error = p.show_error && (p.condition.error ?? p.show_error);
   const facts = [["State", p.state], ["Reason", p.condition?.reason], ["Error", error], ["Details", p.condition?.output], ["What to do", p.next],
-    ["Owner", p.owner_id && (nameOf(p.owner_id).startsWith("…") ? p.owner_id : [...new Set([nameOf(p.owner_id), p.owner_id])].join(", "))], ["Since", ago(time(p.since))], ["It moved", p.reason],
+    ["Owner", p.owner_id && (nameOf(p.owner_id).startsWith("…") ? p.owner_id : [...new Set([nameOf(p.owner_id), p.owner_id])].join(", "))], ["Since", ago(time(p.since))], ["Why this owner", p.reason],
     ["Checkpoint", p.checkpoint ? `${p.checkpoint.sequence_number === undefined ? "an offset" : `sequence:${p.checkpoint.sequence_number}`}${written(p) ? `, ${ago(written(p))} ago` : ""}` : "none"],
     ["Lag", p.lag === undefined ? "" : count(p.lag)], ["Behind", duration(p.lag_seconds)], ["Load", p.load ? `${percent(p.load)} of a member's share` : ""]];
   const list = $("#partition dl"), shown = facts.filter(([, text]) => text);
