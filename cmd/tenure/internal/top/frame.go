@@ -21,6 +21,7 @@ type frame struct {
 
 	name   string    // of the command
 	at     time.Time // of the group's state
+	began  time.Time // when the command began to record changes
 	etcd   inspect.Etcd
 	lagErr error
 
@@ -170,6 +171,10 @@ func (f *frame) worstProblem(width, height int, ink screen.Ink) []string {
 func (f *frame) text(width int) []string {
 	if f.detail != nil {
 		return f.details(width)
+	}
+
+	if f.tab == changes && len(f.Changes) == 0 {
+		return []string{" No changes since " + f.began.Format(time.TimeOnly) + "."}
 	}
 
 	if f.tab != problems {

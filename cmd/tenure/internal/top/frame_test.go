@@ -147,3 +147,14 @@ func TestFrame_KeepsFailingPartitionsVisible(t *testing.T) {
 		}
 	}
 }
+
+func TestFrame_SaysThatNothingHasChanged(t *testing.T) {
+	t.Parallel()
+
+	f := sampleFrame()
+	f.tab = changes
+	f.Changes = nil
+	f.began = f.at.Add(-time.Minute)
+
+	require.Contains(t, f.render(80, 24, screen.Ink{}), "\n No changes since 12:33:56.\n")
+}
