@@ -118,6 +118,7 @@ func TestAlerts_LinkToTheirRunbooks(t *testing.T) {
 var answers = map[string][]string{
 	"docs/blob-gateway.md":                           {"tenure serve --endpoints", "## As a sidecar"},
 	"docs/credentials.md":                            {"## Client certificates"},
+	"docs/etcd.md#compact-etcd":                      {"--auto-compaction-mode=periodic", "two retention periods"},
 	"docs/etcd.md#endpoints":                         {"kine (k3s)", "`etcd grpc-proxy`, with authentication"},
 	"docs/etcd/access-control.md":                    {"etcdctl auth enable", "etcdctl role grant-permission"},
 	"docs/exactly-once.md#the-version-of-the-tables": {"`tenure_identity`", "migration"},

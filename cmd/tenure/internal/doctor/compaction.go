@@ -114,7 +114,8 @@ func compactionAdvice(f cluster.Forecast, severity inspect.Severity) string {
 	// does after one retention period, when it compacts up to the revision with which it started.
 	canWait := severity != inspect.Problem && !fillsQuickly
 	if f.Compacted == 0 && canWait {
-		return "That is normal in its first two hours. If it is older, check that auto-compaction is on: see docs/etcd.md."
+		return "That is normal in its first two hours. If it is older, check that auto-compaction is on: see " +
+			"docs/etcd.md#compact-etcd."
 	}
 
 	return "Start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=" + retention + ". At the " +

@@ -19,7 +19,7 @@ func TestJudgeCompaction_DoesNotAssumeFlagsOfNewEtcd(t *testing.T) {
 
 	require.Equal(t, inspect.Warning, found.Severity)
 	require.Equal(t, inspect.Say("That is normal in its first two hours. If it is older, check that auto-compaction "+
-		"is on: see docs/etcd.md."), found.Do)
+		"is on: see docs/etcd.md#compact-etcd."), found.Do)
 }
 
 // A new etcd will be full in 90 minutes, so the operator cannot wait for two hours.
