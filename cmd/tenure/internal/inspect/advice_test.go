@@ -126,7 +126,8 @@ func TestUnknown_DependsOnCheckpointsAndStream(t *testing.T) {
 	s.Checkpoints = map[string]tenure.Checkpoint{"7": {Position: tenure.At(41)}}
 	require.Equal(t, "Lag: unknown.", shown())
 
-	// The command can ask an event hub.
+	// The command can ask an event hub, even about a group that has never checkpointed.
+	s.Checkpoints = nil
 	s.Group.Namespace = "ns.servicebus.windows.net"
 	require.Equal(t, "Lag: unknown. To ask the event hub:\n"+
 		"  tenure partition list ns.servicebus.windows.net/orders/billing --source eventhubs", shown())
