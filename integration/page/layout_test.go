@@ -99,9 +99,9 @@ func TestPage_ShowsRemovedPartitionInTimeline(t *testing.T) {
 	b.Run(`location.hash = "#/`+group+`"`, nil)
 	b.Shows("#legend", owner(3))
 
-	// Partition 3 leaves the lists of all members, and its owner releases it.
+	// The sources of all members drop partition 3, and its owner releases it.
 	for i := range 4 {
-		f.put("member/"+owner(i), map[string]any{"owner_id": owner(i), "lacks": []string{"3"}})
+		f.put("member/"+owner(i), map[string]any{"owner_id": owner(i), "lacks": []string{"3"}, "dropped": "1"})
 	}
 
 	f.release("3")
