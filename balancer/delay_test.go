@@ -46,6 +46,24 @@ func TestRetryAfter_DoesNotShortenBackoffOfHandler(t *testing.T) {
 	})
 }
 
+// A handler at a rate limit works for a moment in most runs. A run that gets nothing done must not wait as if none had.
+func TestRetryAfter_ProgressRestartsBackoffOfHandler(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		var calls atomic.Int64
+		f.start("a", func(_ context.Context, p *Partition) error {
+			if n := calls.Add(1); n%2 == 0 {
+				p.Mark(tenure.At(n))
+			}
+
+			return tenure.RetryAfter(time.Second, errBroken)
+		}, withoutLog)
+
+		// Each pair of runs waits for 1 s, and for up to 2 s.
+		<-time.After(time.Minute)
+		require.GreaterOrEqual(t, calls.Load(), int64(38))
+	})
+}
+
 // An operator's reset may have removed the reason for a requested delay, so the handler restarts immediately.
 func TestRetryAfter_EndsWhenPartitionIsTakenAway(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
