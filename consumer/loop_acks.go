@@ -33,7 +33,9 @@ func (d *delivery[T]) handOut(limit int) []Received[T] {
 		return nil
 	}
 
-	call := d.schedule.Next(time.Now(), d.limitForSuspect(limit), 0)
+	limit = d.limitForSuspect(min(limit, d.window.room()))
+
+	call := d.schedule.Next(time.Now(), limit, 0)
 	if call == nil {
 		return nil
 	}
@@ -98,10 +100,12 @@ func (d *delivery[T]) acknowledge(settle func(*ackWindow[T])) {
 	}
 
 	d.mu.Lock()
+	wasFull := d.window.room() == 0
 	settle(&d.window)
 	hasAdvanced := d.advanceWindow()
 
-	if d.window.size() == 0 || d.needsLoop() {
+	// The delivery's loop wakes Receive, which may be waiting for a throttled window to move.
+	if d.window.size() == 0 || (wasFull && hasAdvanced) || d.needsLoop() {
 		signal(d.changed)
 	}
 
@@ -162,15 +166,14 @@ func (d *delivery[T]) nack(r *rejection[T]) {
 
 	d.consumer.meters.failed.Inc()
 	if class != retry.Permanent {
-		d.ownership.receiver.fail(d.blame(r.place.position, d.beginBisection(r)))
+		d.ownership.receiver.fail(d.blame(r.place.position, d.noteFailure(r)))
 	}
 }
 
-// blame logs the failure of an event, makes it the next run's suspect, and returns the error that ends this run.
+// blame logs the failure of an event, and returns the error that ends this run.
 func (d *delivery[T]) blame(at tenure.Position, cause error) error {
 	// During a drain, the member does not log why a run has ended.
 	d.log.Warn("event failed (will retry)", positionField(at), zap.Error(cause))
-	d.leaveSuspect(at)
 
 	// The cause is not wrapped. If it matched tenure.ErrOwnershipLost, as the error of a fenced destination may, the
 	// member would take it for its own, and claim the partition again without a backoff.
@@ -196,6 +199,10 @@ func (d *delivery[T]) skipRejected() error {
 
 	switch {
 	case refusal != nil:
+		d.mu.Lock()
+		d.leaveSuspect(r.place.position)
+		d.mu.Unlock()
+
 		d.ownership.abortLoop(d.blame(r.place.position, refusal))
 	case hasAdvanced:
 		d.markSuccess()

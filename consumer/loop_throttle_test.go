@@ -1,0 +1,243 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/consumer"
+)
+
+// tokenBucket is the rate limit of a destination that gets one request at a time.
+type tokenBucket struct {
+	rate, burst float64
+
+	tokens   float64
+	filledAt time.Time
+}
+
+// take returns the error of a request that costs so many tokens.
+func (b *tokenBucket) take(cost int) error {
+	b.tokens = min(b.burst, b.tokens+b.rate*time.Since(b.filledAt).Seconds())
+	b.filledAt = time.Now()
+
+	if b.tokens < float64(cost) {
+		return errRateLimit
+	}
+
+	b.tokens -= float64(cost)
+	return nil
+}
+
+// filtering keeps one event of every oneIn, and sends those of each Receive in one request.
+func filtering(limit int, oneIn int64, send func(count int) error) handler {
+	return consumer.Loop(time.Minute, inBatchesOf(limit, func(all []received) {
+		var batch []received
+		for _, e := range all {
+			if e.Value%oneIn == oneIn/2 {
+				batch = append(batch, e)
+			} else {
+				e.Ack()
+			}
+		}
+
+		if len(batch) > 0 {
+			pass(50 * time.Millisecond)
+			settle(batch, send(len(batch)))
+		}
+	}))
+}
+
+// settle passes the result of a request to its events.
+func settle(batch []received, err error) {
+	for _, e := range batch {
+		if err != nil {
+			e.Nack(err)
+		} else {
+			e.Ack()
+		}
+	}
+}
+
+// timeUntilCheckpoint returns how long the checkpoint takes to reach an event.
+func (w *world) timeUntilCheckpoint(sequenceNumber int64) time.Duration {
+	w.t.Helper()
+	return w.await("the end is reached", func() bool { return w.checkpoint().SequenceNumber == sequenceNumber })
+}
+
+// receiveAll returns all events that the loop can get without acknowledging any.
+func (c *loopCall) receiveAll() (all []received) {
+	for {
+		events, err := c.receiveWithin(time.Second)
+		if err != nil {
+			return all
+		}
+
+		all = append(all, events...)
+	}
+}
+
+func TestThrottle_HalvesUntilWindowPassesAndThenGrows(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, calls := w.startLoop(backlog(2000), options{})
+
+		// Two windows are refused.
+		settle(call.receive(320), errRateLimit)
+		half := (<-calls).receiveAll()
+		require.Len(t, half, 160)
+		settle(half, errRateLimit)
+
+		// A quarter gets through. That may be the end of an outage, so the loop may try as many as it wants.
+		call = <-calls
+		quarter := call.receiveAll()
+		require.Len(t, quarter, 80)
+		ack(quarter...)
+		settle(call.receive(320), errRateLimit)
+
+		// It was no outage. The window that has worked now grows by an eighth each time.
+		call = <-calls
+		for _, size := range []int{80, 90, 101} {
+			window := call.receiveAll()
+			require.Len(t, window, size)
+			ack(window...)
+		}
+	})
+}
+
+func TestThrottle_AckWakesReceive(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, calls := w.startLoop(backlog(1000), options{})
+		settle(call.receive(100), errRateLimit)
+
+		// The next run's window is full, and Receive waits.
+		call = <-calls
+		window := call.receiveAll()
+		go func() {
+			pass(10 * time.Second)
+			window[0].Ack()
+		}()
+
+		// The Ack makes room for one event, although the window is not empty.
+		began := time.Now()
+		require.Equal(t, []int64{50}, valuesOf(call.receive(1)))
+		require.Equal(t, 10*time.Second, time.Since(began))
+	})
+}
+
+func TestThrottle_KeepsRunningBisection(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// A batch fails as a whole, and the destination throttles its first half.
+		_, call, calls := w.startLoop(backlog(1000), options{})
+		settle(call.receive(100), errBroken)
+		settle((<-calls).receiveAll(), errRateLimit)
+
+		// Once the throttle has ended, the steps still lead up to the suspect.
+		call = <-calls
+		for _, last := range []int64{24, 49, 98, 99} {
+			step := call.receiveAll()
+			require.Equal(t, last, step[len(step)-1].Value)
+			ack(step...)
+		}
+	})
+}
+
+func TestThrottle_RefusedSkipStillLeavesSuspect(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		h, calls := w.loop()
+		w.start(backlog(1000), h.OnSkip(func(context.Context, event, error) error {
+			pass(time.Second)
+			return errBroken
+		}), options{})
+
+		// The first event is rejected. Before its skip is refused, the others meet a rate limit.
+		events := (<-calls).receive(100)
+		events[0].Nack(errRejected)
+		synctest.Wait()
+		settle(events[1:], errRateLimit)
+
+		require.Equal(t, []int64{0}, valuesOf((<-calls).receiveAll()))
+	})
+}
+
+// The destination accepts 20 events a second, and bursts of 150. So the 800 that the loop keeps need at least 33 s.
+func TestThrottle_FilteringLoopKeepsUpWithLimitOnEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		bucket := &tokenBucket{rate: 20, burst: 150}
+		w.start(newTopic("g", 0, 7999), filtering(1000, 10, bucket.take), options{})
+
+		require.Less(t, w.timeUntilCheckpoint(7999), 80*time.Second)
+	})
+}
+
+// If each delay halved the window, these 50 requests would become thousands.
+func TestThrottle_KeepsWindowUnderLimitOnRequests(t *testing.T) {
+	t.Parallel()
+
+	for _, oneIn := range []int64{1, 10} {
+		subtest(t, fmt.Sprint("keeps one in ", oneIn), func(t *testing.T, w *world) {
+			bucket := &tokenBucket{rate: 1, burst: 1}
+			w.start(newTopic("g", 0, 4999), filtering(100, oneIn, func(int) error { return bucket.take(1) }), options{})
+
+			require.Less(t, w.timeUntilCheckpoint(4999), 75*time.Second)
+		})
+	}
+}
+
+func TestThrottle_RecoversIfRequestsAreRefusedAtRandom(t *testing.T) {
+	t.Parallel()
+
+	for _, oneIn := range []int64{1, 10} {
+		subtest(t, fmt.Sprint("keeps one in ", oneIn), func(t *testing.T, w *world) {
+			random := rand.New(rand.NewPCG(1, 2))
+			w.start(newTopic("g", 0, 4999), filtering(100, oneIn, func(int) error {
+				if random.IntN(2) == 0 {
+					return errRateLimit
+				}
+
+				return nil
+			}), options{})
+
+			require.Less(t, w.timeUntilCheckpoint(4999), 15*time.Minute)
+		})
+	}
+}
+
+// A loop writes a file every 30 s. Its destination is down, and asks for a delay meanwhile.
+func TestThrottle_EndsWithOutage(t *testing.T) {
+	t.Parallel()
+
+	for _, outage := range []time.Duration{40 * time.Second, 2 * time.Minute, 10 * time.Minute} {
+		subtest(t, outage.String(), func(t *testing.T, w *world) {
+			upAt := time.Now().Add(outage)
+
+			w.start(newTopic("g", 0, 4999), consumer.Loop(time.Minute, func(ctx context.Context, r *receiver) error {
+				for {
+					var held []received
+					filling, cancel := context.WithTimeout(ctx, 30*time.Second)
+					err := inBatchesOf(1000, func(events []received) { held = append(held, events...) })(filling, r)
+					cancel()
+
+					switch {
+					case errors.Is(err, consumer.ErrClosed):
+						return err
+					case time.Now().Before(upAt):
+						settle(held, tenure.RetryAfter(time.Second, errBroken))
+					default:
+						ack(held...)
+					}
+				}
+			}), options{})
+
+			// That is a backoff of up to a minute, a small file, a file with all other events, and a checkpoint.
+			pass(outage)
+			require.Less(t, w.timeUntilCheckpoint(4999), 130*time.Second)
+		})
+	}
+}
