@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// "make soak" sets both variables, and each test reads the one that suits it.
+// "make soak" sets these variables, and each test reads those that suit it.
 const (
 	trialsEnv   = "TENURE_SOAK_TRIALS"
 	durationEnv = "TENURE_SOAK_DURATION"
+	seedEnv     = "TENURE_SOAK_SEED"
 )
 
 // IsSoak reports whether "make soak" is running the test.
@@ -38,6 +39,22 @@ func SoakTrials(tb testing.TB, usual int) int {
 	}
 
 	return trials
+}
+
+// SoakSeed returns the seed of the first trial: SEED under "make soak", and otherwise 0.
+func SoakSeed(tb testing.TB) int {
+	tb.Helper()
+	text := os.Getenv(seedEnv)
+	if text == "" {
+		return 0
+	}
+
+	seed, err := strconv.Atoi(text)
+	if err != nil || seed < 0 {
+		tb.Fatalf("SEED is %q, want a number from 0", text)
+	}
+
+	return seed
 }
 
 // SoakDuration returns DURATION under "make soak", and otherwise usual.
