@@ -3,14 +3,13 @@ package etcdstore
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
@@ -73,34 +72,31 @@ func TestClaim_OutcomeUnknownWhenCanceled(t *testing.T) {
 // Otherwise the store would keep partitions that the caller does not know of.
 func TestClaim_PartialSuccessReturnsWinnersAndError(t *testing.T) {
 	t.Parallel()
-	d := startDistant(t)
+	simulate(t, 1, func(t *simulation) {
+		delay := t.delayClaimsAfter(8)
+		s := t.start(delay.intercept)
 
-	// The store believes that etcd's transactions are small, so it needs many for these claims.
-	d.session.Txn.Limits.Reduce(rpctypes.ErrTooManyOps, make([]txn.Cond, 16)...)
-	partitions := harness.Partitions(96)
+		// The store believes that etcd's transactions are small, so it needs many for these claims.
+		s.session.Txn.Limits.Reduce(rpctypes.ErrTooManyOps, make([]txn.Cond, 16)...)
+		partitions := harness.Partitions(96)
 
-	// etcd answers eight of them, and the network holds the next ones.
-	cut := d.cutMidCall(8)
-	claim := d.beginClaim(t, partitions, nil)
-	answered, held := cut.await(t)
+		// etcd answers eight of them, and the network holds the next ones.
+		claim := beginClaimOn(t.T, s.Store, t.group, partitions, nil)
+		answered := delay.await()
 
-	// The caller gives up. The cancellation does not reach etcd.
-	d.route.DropWrites()
-	err := claim.giveUp()
-	require.Len(t, claim.won, len(answered))
-	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+		// The caller gives up. The cancellation does not reach etcd.
+		err := claim.giveUp()
+		require.Len(t, claim.won, answered)
+		require.ErrorIs(t, err, context.Canceled)
+		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 
-	// The held claims arrive late, and win.
-	d.breakConnection()
-	d.deliverHeld()
-	d.server.Wait(t, "late copies", func(counts map[string]network.TxnCount) bool {
-		return !slices.ContainsFunc(held, func(id string) bool { return counts[id].Applied == 0 })
+		// The held claims arrive late, and win.
+		require.Equal(t, txn.MaxRequestsInFlight, delay.deliver())
+
+		// An audit deletes their records, and leaves those that the caller knows of.
+		awaitOwnerships(t.T, t.tool, t.group, answered)
+		requireKept(t.T, s.Store, t.group, idsOf(claim.won)...)
 	})
-
-	// An audit deletes their records, and leaves those that the caller knows of.
-	awaitOwnerships(t, d.near, d.group, len(claim.won))
-	requireKept(t, d.Store, d.group, idsOf(claim.won)...)
 }
 
 // If the response to a checkpoint is lost, the store resends the request and recognizes its own write. Otherwise it
@@ -207,67 +203,93 @@ func TestCheckpoint_OutcomeKnownIfStolenAndUnchanged(t *testing.T) {
 	require.Empty(t, d.positions(t))
 }
 
-// midCallCut cuts the network in the middle of a call that sends many transactions, several of them concurrently.
-type midCallCut struct {
-	store   *distant
-	allowed int           // how many transactions are answered
-	isCut   chan struct{} // closed when they all are
-	isStuck chan struct{} // closed when the call has begun as many more as it sends concurrently
+// midCallDelay delays the transactions in the middle of a Claim that sends many, several of them concurrently. It needs
+// virtual time: on a busy machine, a transaction could time out, and its retry would be counted as the next one.
+type midCallDelay struct {
+	t        *simulation
+	allowed  int           // how many transactions are answered
+	isStuck  chan struct{} // closed when the call has begun as many more as it sends concurrently
+	released chan struct{} // closed when the test lets those continue to etcd
+	applied  chan bool     // for each of those, whether etcd has applied it
 
-	mu             sync.Mutex
-	begun, ended   int      // transactions
-	answered, held []string // IDs of records
+	mu       sync.Mutex
+	begun    int // transactions
+	answered int // claims
 }
 
-// cutMidCall lets etcd answer the store's next transactions, and makes the network hold all later ones.
-func (d *distant) cutMidCall(allowed int) *midCallCut {
-	c := &midCallCut{store: d, allowed: allowed, isCut: make(chan struct{}), isStuck: make(chan struct{})}
-	d.sent.SetHooks(c.beforeRequest, c.afterResponse)
-
-	return c
-}
-
-// await waits until the call is stuck. It returns the IDs of the records in the answered transactions, and in the held
-// ones.
-func (c *midCallCut) await(t *testing.T) (answered, held []string) {
-	t.Helper()
-	<-c.isStuck
-	c.store.route.AwaitHeld(t, c.held)
-
-	return c.answered, c.held
-}
-
-func (c *midCallCut) beforeRequest(request *pb.TxnRequest) {
-	ids := maps.Keys(network.IDsIn(request))
-	last := c.allowed + txn.MaxRequestsInFlight
-
-	c.mu.Lock()
-	c.begun++
-	number := c.begun
-	if number <= c.allowed {
-		c.answered = slices.AppendSeq(c.answered, ids)
-	} else if number <= last {
-		c.held = slices.AppendSeq(c.held, ids)
-	}
-	c.mu.Unlock()
-
-	// A later transaction may begin while the allowed ones are in flight, and must not slip through before the cut.
-	if number > c.allowed {
-		<-c.isCut
-	}
-
-	if number == last {
-		close(c.isStuck)
+// delayClaimsAfter lets etcd answer this many transactions with claims, and holds those that follow.
+func (t *simulation) delayClaimsAfter(allowed int) *midCallDelay {
+	return &midCallDelay{
+		t:        t,
+		allowed:  allowed,
+		isStuck:  make(chan struct{}),
+		released: make(chan struct{}),
+		applied:  make(chan bool, txn.MaxRequestsInFlight),
 	}
 }
 
-func (c *midCallCut) afterResponse(*pb.TxnRequest) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// await waits until the call is stuck, and returns the number of claims in the answered transactions.
+func (d *midCallDelay) await() (answered int) {
+	<-d.isStuck
+	return d.answered
+}
 
-	c.ended++
-	if c.ended == c.allowed {
-		c.store.cut()
-		close(c.isCut)
+// deliver lets the held transactions reach etcd, and returns how many of them it has applied.
+func (d *midCallDelay) deliver() (applied int) {
+	close(d.released)
+
+	for range txn.MaxRequestsInFlight {
+		if <-d.applied {
+			applied++
+		}
 	}
+
+	return applied
+}
+
+func (d *midCallDelay) intercept(
+	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption,
+) error {
+	if isHeld := d.count(request); !isHeld {
+		return invoke(ctx, method, request, reply, conn, options...)
+	}
+
+	return detach(ctx, reply, func(ctx context.Context, reply any) error {
+		select {
+		case <-d.released:
+		case <-d.t.Context().Done():
+			return context.Canceled
+		}
+
+		err := invoke(ctx, method, request, reply, conn)
+		response, _ := reply.(*pb.TxnResponse)
+		d.applied <- response.GetSucceeded()
+
+		return err
+	})
+}
+
+// count counts the claims in a request, and reports whether the request must be held.
+func (d *midCallDelay) count(request any) (isHeld bool) {
+	transaction, _ := request.(*pb.TxnRequest)
+	claims := len(network.IDsIn(transaction))
+	if claims == 0 {
+		return false
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.begun++
+	if d.begun <= d.allowed {
+		d.answered += claims
+		return false
+	}
+
+	if d.begun == d.allowed+txn.MaxRequestsInFlight {
+		close(d.isStuck)
+	}
+
+	return true
 }
