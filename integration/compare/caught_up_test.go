@@ -24,14 +24,16 @@ func benchCaughtUp(t *testing.T, m mode) figures {
 	binary := buildTenure(t)
 	all := make(figures)
 
-	// The hub appends every 20 ms, so 500 events a second in one partition are bursts of 10.
-	for _, traffic := range []struct {
-		name             string
-		partitions, rate int
-	}{{"slow", 32, 100}, {"steady", 16, 500}, {"bursts", 1, 500}} {
+	// With a round every 20 ms, 500 events a second in one partition are bursts of 10.
+	for _, traffic := range []liveTraffic{
+		{name: "slow", partitions: 32, rate: 100, every: 20 * time.Millisecond},
+		{name: "steady", partitions: 16, rate: 500, every: 20 * time.Millisecond},
+		{name: "bursts", partitions: 1, rate: 500, every: 20 * time.Millisecond},
+		{name: "even", partitions: 4, rate: 4000, every: time.Millisecond},
+	} {
 		with := func(start func(*liveHub) (pid int, stop func())) candidate {
 			return func(t *testing.T) measures {
-				h := w.newLiveHub(t, traffic.partitions, traffic.rate)
+				h := w.newLiveHub(t, traffic)
 				defer h.hub.Stop()
 
 				pid, stop := start(h)
@@ -51,12 +53,18 @@ func benchCaughtUp(t *testing.T, m mode) figures {
 		}
 
 		publish(traffic.name+" delay", latency)
-		if traffic.name == "steady" {
-			publish(cpuTime, cpuTime)
-		}
+		publish(traffic.name+" "+cpuTime, cpuTime)
 	}
 
 	return all
+}
+
+// liveTraffic is the events that a [liveHub] gets.
+type liveTraffic struct {
+	name       string
+	partitions int
+	rate       int           // of all partitions together, per second
+	every      time.Duration // between two rounds of events
 }
 
 // liveHub is a new hub that gets events at a steady rate.
@@ -72,15 +80,19 @@ type liveHub struct {
 	caughtUp map[string]bool // by partition
 }
 
-func (w *environment) newLiveHub(t *testing.T, partitions, rate int) *liveHub {
+func (w *environment) newLiveHub(t *testing.T, traffic liveTraffic) *liveHub {
 	t.Helper()
+
+	hub := hubsim.Start(t, hubsim.Options{
+		Partitions: traffic.partitions, AppendRate: traffic.rate, AppendEvery: traffic.every, BodySize: bodyOfRead,
+	})
 
 	w.groups++
 	return &liveHub{
 		t:          t,
 		world:      w,
-		hub:        hubsim.Start(t, hubsim.Options{Partitions: partitions, AppendRate: rate, BodySize: bodyOfRead}),
-		partitions: partitions,
+		hub:        hub,
+		partitions: traffic.partitions,
 		group:      fmt.Sprint("live-", w.groups),
 		caughtUp:   make(map[string]bool),
 	}

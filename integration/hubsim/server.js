@@ -13,12 +13,11 @@ const USAGE = `usage: node server.js [options]
   --port N            the port to listen on, 0 for a free one (5672)
   --events N          how many events exist at the start, in all partitions together (0)
   --append-rate R     how many events to append per second, to all partitions together (0)
+  --append-every MS   the time between two rounds of those events, in milliseconds (20)
   --groups A,B        the consumer groups besides $Default (default: any group exists)
   --body-size B       the minimum size of a generated event's body in bytes (0)
   --serve             print the connection string, and do not read commands from stdin
   --help              print this text`;
-
-const APPEND_INTERVAL = 20; // ms
 
 const { values } = arguments_();
 if (values.help) {
@@ -47,7 +46,7 @@ const port = await endpoint.listen(number('port'), { host: values.host }).catch(
   );
   process.exit(1);
 });
-appendAt(number('append-rate'));
+appendAt(number('append-rate'), number('append-every'));
 
 if (values.serve) {
   const host = values.host === '127.0.0.1' ? 'localhost' : values.host;
@@ -62,7 +61,7 @@ if (values.serve) {
 }
 
 /** Appends events at a rate. It uses the elapsed time, so that late timers do not reduce the rate. */
-function appendAt(rate) {
+function appendAt(rate, interval) {
   if (rate === 0) return;
   const start = process.hrtime.bigint();
   let appended = 0;
@@ -70,7 +69,7 @@ function appendAt(rate) {
     const due = Math.floor((Number(process.hrtime.bigint() - start) / 1e9) * rate) - appended;
     broker.generate(due);
     appended += due;
-  }, APPEND_INTERVAL);
+  }, interval);
 }
 
 function arguments_() {
@@ -84,6 +83,7 @@ function arguments_() {
         port: text('5672'),
         events: text('0'),
         'append-rate': text('0'),
+        'append-every': text('20'),
         'body-size': text('0'),
         groups: text(''),
         serve: { type: 'boolean', default: false },

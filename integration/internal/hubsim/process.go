@@ -69,6 +69,7 @@ func Launch(tb Caller, options Options) (*Server, error) {
 		"--port", strconv.Itoa(options.Port),
 		"--events", strconv.Itoa(options.Events),
 		"--append-rate", strconv.Itoa(options.AppendRate),
+		"--append-every", strconv.FormatInt(cmp.Or(options.AppendEvery.Milliseconds(), 20), 10),
 		"--body-size", strconv.Itoa(options.BodySize),
 		"--groups", strings.Join(options.Groups, ","))
 	cmd.Dir = dir

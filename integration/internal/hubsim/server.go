@@ -2,6 +2,7 @@ package hubsim
 
 import (
 	"testing"
+	"time"
 )
 
 // Options configures a server.
@@ -15,6 +16,8 @@ type Options struct {
 	// AppendRate is the number of events to append per second, distributed round-robin over the partitions. Defaults to
 	// none.
 	AppendRate int
+	// AppendEvery is the time between two rounds of those events, in whole milliseconds. Defaults to 20 ms.
+	AppendEvery time.Duration
 	// BodySize is the minimum size in bytes of a generated event's body. Defaults to no padding.
 	BodySize int
 	// Groups lists the consumer groups other than $Default. Defaults to accepting any group.
