@@ -53,7 +53,9 @@ func benchCaughtUp(t *testing.T, m mode) figures {
 		}
 
 		publish(traffic.name+" delay", latency)
-		publish(traffic.name+" "+cpuTime, cpuTime)
+		if traffic.name == "steady" || traffic.name == "even" {
+			publish(traffic.name+" "+cpuTime, cpuTime)
+		}
 	}
 
 	return all
