@@ -138,10 +138,14 @@ func (d *delivery[T]) advanceWindow() (hasAdvanced bool) {
 
 // nack has an event skipped if the cause is permanent, and otherwise ends the run.
 func (d *delivery[T]) nack(r *rejection[T]) {
-	class, _ := retry.ClassOf(r.cause)
+	class, delay := retry.ClassOf(r.cause)
 
 	// The first Nack of a failed batch has ended the run, and the others only show how far the batch went.
 	if ctx := d.ownership.receiver.ctx; ctx.Err() != nil {
+		if delay > 0 {
+			d.confirmThrottle(r.place)
+		}
+
 		if class != retry.Permanent {
 			d.raiseSuspect(r.place, retry.IsOnlyCancellation(ctx, r.cause))
 		}

@@ -2,23 +2,23 @@ package consumer
 
 import "math"
 
-// throttle limits the window of a [Loop] whose previous run has ended with a Nack that requested a delay. Such a Nack
-// is about the load, so the next run does not close in on its event, as it would on a [suspect].
+// throttle limits the window of a [Loop] whose previous run has ended with Nacks that requested a delay. They are about
+// the load, so the next run does not close in on an event, as it would on a [suspect].
 //
 // Waiting alone is not enough. The first Nack cancels the run, and the later Acks are ignored. So if the destination
 // takes 300 of 1,000 concurrent events, and refuses the others first, the same load fails in the same way forever.
 //
 // Suppose that this is the destination. The runs then get these windows:
 //
-//	state        window          passes  because
-//	unthrottled  1,000           0
-//	halved       500             0       the previous run did not get its window through
-//	halved       250, then all   250     the delays may have come from an outage, which is now over
-//	growing      250 to 301      408     they did not
-//	growing      250 to 301      408
+//	state        windows        because
+//	unthrottled  1,000
+//	halved       500            the previous run did not get its first window through
+//	halved       250 and 1,000  the delays may have come from an outage, which is now over
+//	doubling     250 and 500    they did not
+//	doubling     250 and 500
 //
-// A window that has got through is never halved. If the destination limits requests instead of events, smaller ones
-// only make it slower. Decision 125 has the measurements.
+// A run that gets its first window through does not make the next one's smaller. If the destination limits requests
+// instead of events, that would only slow the loop down. Decision 125 has the measurements.
 type throttle struct {
 	state  throttleState
 	window int   // the limit at the start of the run, or 0 if it is unthrottled
@@ -29,30 +29,16 @@ type throttle struct {
 type throttleState int
 
 const (
-	// unthrottled has no limit.
-	unthrottled throttleState = iota
-
-	// halved has no limit once its first window has passed.
-	halved
-
-	// refusedAlone is halved, after the destination has refused a window's only unacknowledged event. So a smaller load
-	// does not help, and the limit does not return after the next delay. Otherwise a destination that refuses requests at
-	// random would drive the window down to one event, and keep it there.
-	refusedAlone
-
-	// growing raises its limit by one for every eventsPerIncrease events that pass.
-	growing
+	unthrottled throttleState = iota // there is no limit
+	halved                           // there is none once the first window has passed
+	doubling                         // it grows by one with each event that passes
 )
-
-// eventsPerIncrease makes a window grow by an eighth each time that it passes. Faster growth hits the rate limit more
-// often, and each time costs a restart.
-const eventsPerIncrease = 8
 
 // limit returns the largest window of a run that has passed a number of events.
 func (t throttle) limit(passed int) int {
 	switch {
-	case t.state == growing:
-		return t.window + passed/eventsPerIncrease
+	case t.state == doubling:
+		return t.window + passed
 	case passed < t.window:
 		return t.window
 	default:
@@ -60,42 +46,67 @@ func (t throttle) limit(passed int) int {
 	}
 }
 
-// next returns the throttle that follows a run. That has passed a number of events, and then failed with size events in
-// its window. isAlone means that only one of them was not settled.
-func (t throttle) next(passed, size int, isAlone bool) throttle {
+// next returns the throttle that follows a run, which has passed a number of events, and then failed with size events
+// in its window.
+func (t throttle) next(passed, size int) throttle {
 	tried := size
 	if t.state != unthrottled {
 		tried = min(size, t.window)
 	}
 
 	switch {
-	case passed < tried && isAlone:
-		return throttle{state: refusedAlone, window: max(1, tried/2)}
 	case passed < tried:
 		return throttle{state: halved, window: max(1, tried/2)}
-	case t.state == unthrottled, t.state == refusedAlone:
+	case t.state == unthrottled:
 		return throttle{state: unthrottled}
 	default:
-		// The limit at the end of the run was too high, so the next run does not continue from there. But a run that has
+		// The limit at the end of the run was too high, so the next run begins three doublings below it. But a run that has
 		// lasted for a day must not fall back to the window that it began with.
-		return throttle{state: growing, window: max(t.window, passed/eventsPerIncrease)}
+		return throttle{state: doubling, window: max(t.window, passed/8)}
 	}
 }
 
-// leaveThrottle sets the throttle for this process's next run of the partition. The caller holds d.mu.
-func (d *delivery[T]) leaveThrottle(failed place) {
-	w := &d.window
+// delayedBatch is a Nack with a delay that has ended a run, and what to do if another event gets one too.
+type delayedBatch struct {
+	first    int      // the index of the event
+	suspect  *suspect // that this Nack has left
+	throttle throttle // which then replaces it
+}
 
-	next := w.throttle.next(w.from, w.size(), w.isAlone(failed))
+// delayedAt returns the batch of a Nack whose suspect this run has just left.
+func (w *ackWindow[T]) delayedAt(failed place) *delayedBatch {
+	next := w.throttle.next(w.from, w.size())
 	next.number = failed.position.SequenceNumber()
 
-	if next.state != unthrottled {
-		d.consumer.throttles.Store(d.partition.ID, next)
+	return &delayedBatch{first: failed.index, suspect: w.nextSuspect, throttle: next}
+}
+
+// confirmThrottle takes note of a later Nack with a delay. If only one event gets a delay, the cause may be that event,
+// as when its tenant is over a quota, and so it is the suspect. A second one shows that the cause is the load.
+//
+// That also ends a throttle that has shrunk to one event, and is still refused: then the load was not the cause.
+func (d *delivery[T]) confirmThrottle(nacked place) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	w := &d.window
+	batch := w.delayed
+	if batch == nil || nacked.index == batch.first || w.settled.has(nacked.index) {
+		return
+	}
+
+	// The next run may have taken the suspect already, or a refused skip may have replaced it.
+	if !d.consumer.suspects.CompareAndDelete(d.partition.ID, batch.suspect) {
+		return
+	}
+
+	if batch.throttle.state != unthrottled {
+		d.consumer.throttles.Store(d.partition.ID, batch.throttle)
 	}
 
 	// A destination with a bad event can have a rate limit too. If each delay ended the bisection, it might never finish.
 	if w.suspect != nil {
-		d.consumer.suspects.LoadOrStore(d.partition.ID, w.suspect)
+		d.consumer.suspects.Store(d.partition.ID, w.suspect)
 	}
 }
 
@@ -113,14 +124,3 @@ func (d *delivery[T]) inheritThrottle() {
 
 // room returns how many more events the throttle lets the handler receive.
 func (w *ackWindow[T]) room() int { return max(0, w.throttle.limit(w.from)-w.size()) }
-
-// isAlone reports whether all other events of the window are settled.
-func (w *ackWindow[T]) isAlone(event place) bool {
-	for index := w.from; index < w.to; index++ {
-		if index != event.index && !w.settled.has(index) {
-			return false
-		}
-	}
-
-	return true
-}

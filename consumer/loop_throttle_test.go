@@ -84,7 +84,7 @@ func (c *loopCall) receiveAll() (all []received) {
 	}
 }
 
-func TestThrottle_HalvesUntilWindowPassesAndThenGrows(t *testing.T) {
+func TestThrottle_HalvesUntilWindowPassesAndThenDoubles(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		_, call, calls := w.startLoop(backlog(2000), options{})
 
@@ -101,13 +101,28 @@ func TestThrottle_HalvesUntilWindowPassesAndThenGrows(t *testing.T) {
 		ack(quarter...)
 		settle(call.receive(320), errRateLimit)
 
-		// It was no outage. The window that has worked now grows by an eighth each time.
+		// It was no outage. The window that has worked now doubles each time.
 		call = <-calls
-		for _, size := range []int{80, 90, 101} {
+		for _, size := range []int{80, 160, 320} {
 			window := call.receiveAll()
 			require.Len(t, window, size)
 			ack(window...)
 		}
+	})
+}
+
+// The event may belong to a tenant that is over its quota. Halves would repeat the other events many times.
+func TestThrottle_SingleDelayedEventIsSuspect(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, calls := w.startLoop(backlog(1000), options{})
+
+		events := call.receive(1000)
+		ack(events[:100]...)
+		events[100].Nack(errRateLimit)
+		events[100].Nack(errRateLimit)
+		ack(events[101:]...)
+
+		require.Equal(t, []int64{100}, valuesOf((<-calls).receiveAll()))
 	})
 }
 
