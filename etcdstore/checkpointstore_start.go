@@ -63,7 +63,7 @@ func missingOffsetFields(start tenure.Checkpoint) []zap.Field {
 	flags := []string{"--to", "earliest"}
 	if start.Position.SequenceNumber() >= 0 {
 		to := fmt.Sprint("sequence:", start.Position.SequenceNumber())
-		flags = append([]string{"--to", to}, record.HubFlags(start.Group)...)
+		flags = []string{"--to", to, "--source", "eventhubs"}
 	}
 
 	reset := shell.Command("tenure checkpoint reset", start.Group.String(), start.PartitionID).With(flags...)

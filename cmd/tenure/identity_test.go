@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 )
 
-// Any client of etcd can create a group whose namespace is its own host. No command that finds such a group by itself
-// takes the operator's Azure identity there.
+// Any client of etcd can create a group whose namespace is its own host. No command takes the operator's Azure identity
+// there, even if it has the group's full name, as advice and lists do.
 func TestIdentity_IsNotSentToHostFromEtcd(t *testing.T) {
 	t.Parallel()
 
@@ -29,41 +31,43 @@ func TestIdentity_IsNotSentToHostFromEtcd(t *testing.T) {
 		{"partition", "list", "orders/billing"},
 		{"checkpoint", "reset", "orders/billing", "0", "--to", "latest"},
 		{"checkpoint", "import", "orders/billing", file},
+		{"partition", "list", "stranger.invalid/orders/billing"},
+		{"checkpoint", "reset", "stranger.invalid/orders/billing", "0", "--to", "latest"},
+		{"consume", "--group", "stranger.invalid/orders/billing"},
+		{"peek", "--group", "stranger.invalid/orders/billing"},
 	} {
-		command(t, nil, append(args, flags...)...).require(t, exitUsage, "stranger.invalid", refusal, otherWay)
+		refused := command(t, nil, append(args, flags...)...)
+		refused.require(t, exitUsage, "stranger.invalid", refusal, otherWay, "a proxy that you run", tokenhosts.Variable)
+		require.NotContains(t, refused.stderr, tokenhosts.Variable+"=")
 	}
 
 	// Without an argument, top takes the whole name from etcd.
 	for _, args := range [][]string{{"top", "orders/billing"}, {"top"}} {
 		x := onTerminal(t, append(args, flags...)...)
 		require.ErrorContains(t, <-x.ended, "exit status 2")
-		x.shows("If you trust that host")
+		x.shows(tokenhosts.Variable)
 	}
 }
 
-// If advice completed the name, pasting it would count as naming the host.
-func TestIdentity_AdviceNamesNoHostFromEtcd(t *testing.T) {
+func TestIdentity_IsNotSentToUnlistedStorageHost(t *testing.T) {
 	t.Parallel()
 
-	s := see(t)
-	s.put("/tenure/v1/stranger.invalid/clicks/billing/checkpoint/0", `{"offset":"5"}`)
-
-	s.command("event", "skip", "clicks/billing", "0", "7").
-		require(t, exitUsage, "tenure checkpoint reset clicks/billing 0 ", "--source eventhubs")
+	see(t).command("checkpoint", "import", "orders/billing", "https://stranger.invalid/checkpoints").
+		require(t, exitUsage, "stranger.invalid", "must not receive an Azure identity token", tokenhosts.Variable)
 }
 
-func TestIdentity_MayBeSentToNamedHost(t *testing.T) {
+func TestIdentity_MayBeSentToListedHost(t *testing.T) {
 	t.Parallel()
 
 	s := see(t)
-	s.put("/tenure/v1/hubs.invalid/clicks/billing/checkpoint/0", `{"sequence_number":1}`)
+	s.put("/tenure/v1/127.0.0.1/clicks/billing/checkpoint/0", `{"sequence_number":1}`)
+	env := map[string]string{tokenhosts.Variable: "hubs.invalid,127.0.0.1"}
 
-	const group = "Hubs.invalid/clicks/billing"
-	for _, args := range [][]string{{"partition", "list", group}, {"consume", "--group", group}} {
-		x := onTerminal(t, append(args, "--source", "eventhubs", "--endpoints", s.endpoints, "--log-level", "info")...)
-		x.shows("connecting to Event Hubs")
+	for _, args := range [][]string{
+		{"partition", "list", "clicks/billing"},
+		{"peek", "--group", "127.0.0.1/clicks/billing"},
+	} {
+		listed := command(t, env, append(args, "--source", "eventhubs", "--endpoints", s.endpoints)...)
+		require.Contains(t, listed.stderr, "nothing listens at 127.0.0.1:5671")
 	}
-
-	// This command reads nothing from etcd, and logs no connection.
-	onTerminal(t, "peek", "--group", "127.0.0.1/clicks/billing").shows("nothing listens at 127.0.0.1:5671")
 }

@@ -83,8 +83,13 @@ func (f *fixture) useConnectionString(text string) {
 	f.env = []string{"EVENTHUB_CONNECTION_STRING=" + text}
 }
 
-// useAzureNames moves the groups of this fixture and of others into Azure's domain, which is the only one that the
-// monitor and the gateway send tokens to. They then share a prefix, and their commands get their own /etc/hosts.
+// useIdentity lets commands send the tokens of an identity to the fixture's host, which is outside Azure's domains.
+func (f *fixture) useIdentity(identity hubsim.Identity) {
+	f.env = append([]string{"TENURE_AZURE_TOKEN_HOSTS=" + f.front.Host}, identity.Env...)
+}
+
+// useAzureNames moves the groups of this fixture and of others into Azure's domain, where hosts get tokens without
+// being listed. They then share a prefix, and their commands get their own /etc/hosts.
 func (f *fixture) useAzureNames(others ...*fixture) {
 	f.t.Helper()
 

@@ -26,7 +26,7 @@ func TestIdentity_CommandsReuseTokens(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t, hubsim.Options{Partitions: 32, Events: 320})
 			identity := newIdentity(t)
-			f.env = identity.Env
+			f.useIdentity(identity)
 
 			require.Len(t, f.consumeToEnd(), 320)
 			forConsume := identity.Requests()

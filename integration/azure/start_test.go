@@ -160,6 +160,14 @@ func TestStartLatest_SendsNoTokenOutsideAzure(t *testing.T) {
 	})
 }
 
+func TestStartLatest_SendsTokenToListedHost(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.useIdentity(hubsim.ManagedIdentity(t))
+
+	f.startGateway(startLatest).requireStart(f, "0", 9)
+}
+
 func TestReset_ReachesPartitionsThatImportLacks(t *testing.T) {
 	t.Parallel()
 	f := newOldHub(t)
@@ -192,7 +200,7 @@ func TestReset_CreatesNoGroup(t *testing.T) {
 func TestResetIfNew_RerunSkipsNothing(t *testing.T) {
 	t.Parallel()
 	f := newOldHub(t)
-	f.env = hubsim.ManagedIdentity(t).Env
+	f.useIdentity(hubsim.ManagedIdentity(t))
 
 	deploy := f.printedCommand("migration.md", "tenure checkpoint reset example.servicebus.windows.net/orders/rehearsal")
 	f.run(deploy...)

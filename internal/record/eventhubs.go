@@ -3,7 +3,6 @@ package record
 import (
 	"math"
 	"net"
-	"regexp"
 	"strings"
 
 	"github.com/tenure-go/tenure"
@@ -20,24 +19,6 @@ func IsHub(g tenure.Group) bool {
 	mayBeAddress := isHostOrURL || net.ParseIP(g.Namespace) != nil
 
 	return mayBeAddress && g != tenure.NewGroup(g.Stream, g.Name)
-}
-
-// azure matches the namespaces of Azure's clouds.
-var azure = regexp.MustCompile(`^[a-zA-Z0-9-]+\.servicebus\.(windows\.net|usgovcloudapi\.net|chinacloudapi\.cn)$`)
-
-// IsAzure reports whether a namespace is in Azure's domains, and so may get a token even if no operator has named it.
-func IsAzure(namespace string) bool { return azure.MatchString(namespace) }
-
-// HubFlags returns the flags with which an advised command reads the event hub of a group that it names in full.
-//
-// Such a command trusts the group's host as the operator's own choice, although a record or a program's request has
-// named it. Without a connection string, it would send the operator's token there.
-func HubFlags(g tenure.Group) []string {
-	if IsAzure(g.Namespace) {
-		return []string{"--source", "eventhubs"}
-	}
-
-	return []string{"--source", "eventhubs", "--connection-string-file", "FILE"}
 }
 
 // FoldGroup returns the group with normalized names:

@@ -33,8 +33,9 @@ const HubHelp = `Event Hubs: --group names the event hub and its consumer group,
 'orders/$Default'. Set EVENTHUB_CONNECTION_STRING, or put the connection string into a file that
 --connection-string-file or EVENTHUB_CONNECTION_STRING_FILE names. To use this machine's Azure
 identity instead (environment, workload identity, managed identity, az login), give --group as
-NAMESPACE/HUB/GROUP. If only port 443 is open, add TransportType=AmqpWebSockets to the connection
-string. The command then also uses HTTPS_PROXY.`
+NAMESPACE/HUB/GROUP. For a private cloud or a proxy, also list its host in TENURE_AZURE_TOKEN_HOSTS.
+If only port 443 is open, add TransportType=AmqpWebSockets to the connection string. The command
+then also uses HTTPS_PROXY.`
 
 // openHub opens a group's event hub. file is the path of the connection string, and may be empty.
 func openHub(file string, r Request) (*Client, error) {
@@ -43,7 +44,6 @@ func openHub(file string, r Request) (*Client, error) {
 		return nil, err
 	}
 
-	credentials.TrustedNamespace = r.TrustedNamespace
 	if r.Group.Namespace == tenure.NewGroup("", "").Namespace {
 		// GROUP was given without a namespace.
 		r.Group.Namespace = ""

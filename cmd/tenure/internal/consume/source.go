@@ -23,10 +23,6 @@ type Request struct {
 	// Group may be zero for [Stream.Peek], if the stream does not need it.
 	Group tenure.Group
 
-	// TrustedNamespace is the namespace on the command line. It differs from the group's if that was found in etcd. See
-	// [hubconn.Credentials].
-	TrustedNamespace string
-
 	// OwnerID names the reader that will call [Stream.Consume] or [Stream.Peek]. It is empty if a command only asks for
 	// positions.
 	OwnerID string

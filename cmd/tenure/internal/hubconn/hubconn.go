@@ -4,7 +4,6 @@ package hubconn
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubclient"
@@ -41,9 +41,8 @@ type Credentials struct {
 	// connection string.
 	File string
 
-	// TrustedNamespace is a namespace that the operator has named, or empty. It is the only host outside Azure's domains
-	// that receives a token of the Azure identity. Never set it from a record or a request.
-	TrustedNamespace string
+	// TokenHosts are the hosts outside Azure's domains that may receive a token of the Azure identity.
+	TokenHosts tokenhosts.List
 
 	// Identity returns the Azure identity, see [SharedIdentity]. Defaults to a new one for each client.
 	Identity func() (azcore.TokenCredential, error)
@@ -61,15 +60,17 @@ func newIdentity() (azcore.TokenCredential, error) { //nolint:ireturn // Only th
 	return azidentity.NewDefaultAzureCredential(nil) //nolint:wrapcheck // The caller explains it.
 }
 
-// ErrUntrustedHost means that a namespace is outside Azure's domains, and that the operator has not named it.
-var ErrUntrustedHost = errors.New("it is not an Event Hubs namespace, and must not receive an Azure identity token")
-
 // FindCredentials reads the connection string from file or, if file is empty, from the environment. A missing
 // connection string is not an error.
 func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (Credentials, error) {
 	const variable, fileVariable = "EVENTHUB_CONNECTION_STRING", "EVENTHUB_CONNECTION_STRING_FILE"
 
-	hub := Credentials{File: cmp.Or(file, lookup(fileVariable))}
+	hosts, err := tokenhosts.Read(lookup)
+	if err != nil {
+		return Credentials{}, err
+	}
+
+	hub := Credentials{File: cmp.Or(file, lookup(fileVariable)), TokenHosts: hosts}
 	used := fileVariable
 
 	if hub.File == "" {
@@ -134,17 +135,18 @@ func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.C
 		return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
 			"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
 			"name the group as NAMESPACE/HUB/GROUP. The command cannot read other brokers, such as Kafka.")
-	case namespace != c.TrustedNamespace && !record.IsAzure(namespace):
-		// Any pod of a fleet can create a group whose namespace is its own host. With the token, that host could read
-		// every event hub that the operator can.
-		return nil, &problem.Error{
-			Kind: problem.Usage, What: fmt.Sprintf("the group's namespace is %q", namespace), Err: ErrUntrustedHost,
-			Do: advice.Text("If you trust that host, name the group in full, as NAMESPACE/HUB/GROUP. " +
-				"If you have the hub's connection string, set EVENTHUB_CONNECTION_STRING instead."),
-		}
 	case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
-		return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
-			"Write it in full, such as NAME.servicebus.windows.net, or set EVENTHUB_CONNECTION_STRING.")
+		return nil, &problem.Error{
+			Kind: problem.Usage, What: fmt.Sprintf("the group's namespace %q is not a host name", namespace),
+			Err: tokenhosts.ErrUnlisted,
+			Do:  advice.Text("Write it in full, such as NAME.servicebus.windows.net, or set EVENTHUB_CONNECTION_STRING."),
+		}
+	case !c.TokenHosts.AllowsHub(namespace):
+		return nil, &problem.Error{
+			Kind: problem.Usage, What: fmt.Sprintf("the group's namespace is %q", namespace), Err: tokenhosts.ErrUnlisted,
+			Do: advice.Text("If you have the hub's connection string, set EVENTHUB_CONNECTION_STRING. " +
+				"Any writer of etcd can invent a namespace. " + tokenhosts.Advice),
+		}
 	}
 
 	identity := c.Identity

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/authfail"
 )
 
@@ -57,7 +58,7 @@ func TestOpen_ChecksCredentialsAgainstGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			credentials := Credentials{ConnectionString: test.connectionString, TrustedNamespace: test.group.Namespace}
+			credentials := Credentials{ConnectionString: test.connectionString}
 			_, err := credentials.Open(test.group, "", nil)
 			require.ErrorContains(t, err, test.words)
 			require.Equal(t, problem.Usage, problem.KindOf(err))
@@ -84,17 +85,17 @@ func TestOpen_ChecksCredentialsAgainstGroup(t *testing.T) {
 	}
 }
 
-func TestOpen_KeepsIdentityFromUnnamedHosts(t *testing.T) {
+func TestOpen_KeepsIdentityFromUnlistedHosts(t *testing.T) {
 	t.Parallel()
 
-	credentials := Credentials{TrustedNamespace: "hubs.example.com"}
+	credentials := Credentials{TokenHosts: tokenhosts.List{"hubs.example.com"}}
 
 	client, err := credentials.Open(hubGroup("hubs.example.com", "orders"), "", nil)
 	require.NoError(t, err)
 	require.NoError(t, client.Close(t.Context()))
 
 	_, err = credentials.Open(hubGroup("other.example.com", "orders"), "", nil)
-	require.ErrorIs(t, err, ErrUntrustedHost)
+	require.ErrorIs(t, err, tokenhosts.ErrUnlisted)
 }
 
 func hubGroup(namespace, hub string) tenure.Group {

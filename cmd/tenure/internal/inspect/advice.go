@@ -9,7 +9,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/internal/record"
 )
 
 // ListGroups returns the advice to list the groups.
@@ -33,7 +32,7 @@ func watchGroup(group string) advice.Advice {
 // askHub returns the advice to read the lags of a group from its event hub.
 func askHub(group tenure.Group) advice.Advice {
 	return advice.Run("Lag: unknown. To ask the event hub:", "tenure partition list", group.String()).
-		With(record.HubFlags(group)...)
+		With("--source", "eventhubs")
 }
 
 // ShowError returns the advice to read the error of a partition.

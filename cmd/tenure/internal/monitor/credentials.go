@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -54,10 +55,10 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 			group.Stream, group.Namespace)
 	}
 
-	// All names come from records and requests, so none is trusted, and the advice to name the host does not apply.
-	client, err := hubconn.Credentials{Identity: s.Hub.Identity}.Open(group, "", nil)
-	if errors.Is(err, hubconn.ErrUntrustedHost) {
-		return nil, fmt.Errorf("%s: %w", group.Namespace, hubconn.ErrUntrustedHost)
+	client, err := hubconn.Credentials{Identity: s.Hub.Identity, TokenHosts: s.Hub.TokenHosts}.Open(group, "", nil)
+	if errors.Is(err, tokenhosts.ErrUnlisted) {
+		// The log does not show the advice of an error.
+		return nil, fmt.Errorf("%s: %w. %s", group.Namespace, tokenhosts.ErrUnlisted, tokenhosts.Advice)
 	}
 
 	if err != nil {

@@ -18,9 +18,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/timelimit"
@@ -238,7 +238,7 @@ func (h *Hubs) updateState(entry *hub) {
 	switch {
 	case entry.err == nil:
 		entry.state = hubUp
-	case errors.Is(entry.err, errNoConnectionString), errors.Is(entry.err, hubconn.ErrUntrustedHost):
+	case errors.Is(entry.err, errNoConnectionString), errors.Is(entry.err, tokenhosts.ErrUnlisted):
 		entry.state = hubNotQueried
 	default:
 		entry.state = hubDown

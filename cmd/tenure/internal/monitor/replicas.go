@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -107,7 +107,7 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 	}
 
 	ends, err := p.Hubs.Ends(ctx, s.group)
-	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, hubconn.ErrUntrustedHost)
+	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, tokenhosts.ErrUnlisted)
 	cannotQuery := lacksCredentials || errors.Is(err, errNoHubName)
 	switch {
 	case cannotQuery && s.load == 0:

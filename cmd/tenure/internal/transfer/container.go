@@ -24,6 +24,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -35,8 +36,8 @@ type Container struct {
 
 // OpenContainer returns the container at address, without sending a request. It authenticates with the first of these
 // that is available: the SAS token in the URL, the account key or SAS token in connectionString, or this machine's
-// Azure identity.
-func OpenContainer(address, connectionString string) (*Container, error) {
+// Azure identity. That fails with [tokenhosts.ErrUnlisted] unless the host is Azure's or among hosts.
+func OpenContainer(address, connectionString string, hosts tokenhosts.List) (*Container, error) {
 	parsed, err := url.Parse(address)
 	path := ""
 	if err == nil {
@@ -65,6 +66,8 @@ func OpenContainer(address, connectionString string) (*Container, error) {
 				return nil, fmt.Errorf("AZURE_STORAGE_CONNECTION_STRING is for %s, not for %s", actual, c.name)
 			}
 		}
+	case !hosts.AllowsStorage(parsed.Hostname()):
+		return nil, fmt.Errorf("%s: %w", parsed.Hostname(), tokenhosts.ErrUnlisted)
 	default:
 		var identity *azidentity.DefaultAzureCredential
 		identity, err = azidentity.NewDefaultAzureCredential(nil)

@@ -14,7 +14,7 @@ import (
 func TestContainer_ErrorsOmitSASToken(t *testing.T) {
 	t.Parallel()
 	const address = "http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0"
-	c, err := OpenContainer(address, "")
+	c, err := OpenContainer(address, "", nil)
 	require.NoError(t, err)
 	err = c.explain(t.Context(), &url.Error{Op: "Get", URL: address, Err: errors.New("nothing listens there")})
 	require.ErrorContains(t, err, "http://127.0.0.1:1/checkpoints cannot be used: nothing listens there")
@@ -25,10 +25,10 @@ func TestContainer_ErrorsOmitSASToken(t *testing.T) {
 func TestContainer_SASTokenFromConnectionString(t *testing.T) {
 	t.Parallel()
 	const connection = "BlobEndpoint=http://127.0.0.1:1/;SharedAccessSignature=sv=1&sig=c2VjcmV0"
-	c, err := OpenContainer("http://127.0.0.1:1/checkpoints", connection)
+	c, err := OpenContainer("http://127.0.0.1:1/checkpoints", connection, nil)
 	require.NoError(t, err)
 	require.Equal(t, "http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0", c.client.URL())
-	_, err = OpenContainer("http://127.0.0.1:2/checkpoints", connection)
+	_, err = OpenContainer("http://127.0.0.1:2/checkpoints", connection, nil)
 	require.EqualError(t, err,
 		"AZURE_STORAGE_CONNECTION_STRING is for http://127.0.0.1:1/checkpoints, not for http://127.0.0.1:2/checkpoints")
 }
@@ -36,7 +36,7 @@ func TestContainer_SASTokenFromConnectionString(t *testing.T) {
 // The names come from etcd. Nothing listens at the address, so only an error from before the first request names them.
 func TestContainer_WritesNoBlobOutsideItsGroup(t *testing.T) {
 	t.Parallel()
-	c, err := OpenContainer("http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0", "")
+	c, err := OpenContainer("http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0", "", nil)
 	require.NoError(t, err)
 
 	group := tenure.Group{Namespace: "ns.servicebus.windows.net", Stream: "orders", Name: "billing"}

@@ -121,8 +121,7 @@ func Consume(a *cli.App) *cobra.Command {
 
 func runConsume(ctx context.Context, a *cli.App, f consumeFlags, onRemaining func(partitions int, events int64)) error {
 	stream, err := f.source.Open(consume.Request{
-		Group: f.group, TrustedNamespace: f.group.Namespace,
-		OwnerID: f.owner(), From: f.position, Lookup: a.Lookup.Get, Log: a.Log,
+		Group: f.group, OwnerID: f.owner(), From: f.position, Lookup: a.Lookup.Get, Log: a.Log,
 	})
 	if err != nil {
 		return err

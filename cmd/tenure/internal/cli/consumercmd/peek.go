@@ -68,8 +68,7 @@ func Peek(a *cli.App) *cobra.Command {
 
 func runPeek(ctx context.Context, a *cli.App, f peekFlags) error {
 	stream, err := f.source.Open(consume.Request{
-		Group: f.group, TrustedNamespace: f.group.Namespace,
-		OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.Lookup.Get, Log: a.Log,
+		Group: f.group, OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.Lookup.Get, Log: a.Log,
 	})
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -64,10 +65,10 @@ func (h *hubClients) open(group tenure.Group) (*hubconn.Client, error) {
 
 	// A rejected identity must not fail /healthz. Once the group has started we stop asking, so nothing would end that.
 	client, err := h.from.Open(group, "", nil)
-	if errors.Is(err, hubconn.ErrUntrustedHost) {
-		// The name comes from a request, so unlike with other commands, the operator cannot vouch for it.
-		return nil, fmt.Errorf("%s needs EVENTHUB_CONNECTION_STRING or --connection-string-file: %w",
-			group.Namespace, hubconn.ErrUntrustedHost)
+	if errors.Is(err, tokenhosts.ErrUnlisted) {
+		// The log does not show the advice of an error.
+		return nil, fmt.Errorf("%s needs EVENTHUB_CONNECTION_STRING or --connection-string-file: %w. %s",
+			group.Namespace, tokenhosts.ErrUnlisted, tokenhosts.Advice)
 	}
 
 	return client, err

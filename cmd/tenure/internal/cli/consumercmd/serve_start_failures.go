@@ -13,7 +13,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/shell"
 )
 
@@ -67,7 +66,7 @@ func (g *failingGroup) remedy(group tenure.Group, isNew bool, ids []string) stri
 	}
 
 	// With "latest", an operator who runs the command an hour later would skip that hour.
-	reset = reset.With("--to", g.since.UTC().Format("2006-01-02T15:04:05.000Z")).With(record.HubFlags(group)...)
+	reset = reset.With("--to", g.since.UTC().Format("2006-01-02T15:04:05.000Z")).With("--source", "eventhubs")
 
 	return "give the gateway access to the hub, or run this with a credential for it: " + reset.String()
 }

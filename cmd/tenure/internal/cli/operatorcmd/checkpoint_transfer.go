@@ -24,6 +24,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
@@ -51,8 +52,17 @@ func isContainer(file string) bool {
 }
 
 func openBlobs(a *cli.App, address string) (*transfer.Container, error) {
-	container, err := transfer.OpenContainer(address, a.Lookup.Get("AZURE_STORAGE_CONNECTION_STRING"))
+	hosts, err := tokenhosts.Read(a.Lookup.Get)
 	if err != nil {
+		return nil, err
+	}
+
+	container, err := transfer.OpenContainer(address, a.Lookup.Get("AZURE_STORAGE_CONNECTION_STRING"), hosts)
+	switch {
+	case errors.Is(err, tokenhosts.ErrUnlisted):
+		return nil, &problem.Error{Kind: problem.Usage, What: "there are no credentials for the container", Err: err,
+			Do: advice.Text("Check its host, or set AZURE_STORAGE_CONNECTION_STRING. " + tokenhosts.Advice)}
+	case err != nil:
 		return nil, &problem.Error{Kind: problem.Usage, What: "FILE is not a container", Err: err}
 	}
 
@@ -468,8 +478,7 @@ func importCheckpoints(ctx context.Context, a *cli.App, f *importFlags, args []s
 
 	if !f.anyGroup {
 		return a.WithReader(ctx, func(store *groups.Store) error {
-			// The file may have completed the name, and an export has whatever was in etcd.
-			s := &groupScope{App: a, ctx: ctx, store: store, group: from, called: args[0], trustedNamespace: group.Namespace}
+			s := &groupScope{App: a, ctx: ctx, store: store, group: from, called: args[0]}
 			if err := s.checkSpelling(file); err != nil {
 				return err
 			}

@@ -115,11 +115,7 @@ func runTop(ctx context.Context, a *cli.App, source *consume.Flags, args []strin
 		return err
 	}
 
-	return withGroup(ctx, a, group, func(s *groupScope) error {
-		// The whole name is from etcd.
-		s.trustedNamespace = ""
-		return show(s)
-	})
+	return withGroup(ctx, a, group, show)
 }
 
 // onlyGroup returns the only group. If there are several, it lists them, and returns "".
