@@ -36,6 +36,12 @@ var errNoConnectionString = errors.New("there is no connection string")
 //
 //nolint:ireturn // The interface requires it.
 func (s Secrets) Open(group tenure.Group) (Hub, error) {
+	// A command without a namespace uses that of its connection string. Here, the name would be a second one for that hub,
+	// with its own limit on queries.
+	if hubOf(group).namespace == "" {
+		return nil, fmt.Errorf("%w for event hub %s without a namespace", errNoConnectionString, group.Stream)
+	}
+
 	hubs, err := s.hubs()
 	if err != nil {
 		return nil, err

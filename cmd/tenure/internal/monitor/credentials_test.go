@@ -60,3 +60,27 @@ func TestCredentials_SelectedByHub(t *testing.T) {
 		require.ErrorContains(t, err, "must not receive an Azure identity token", namespace)
 	}
 }
+
+// Each hub is queried once in 30 s. So a name must either reach no hub, or count as the hub that it reaches.
+func TestCredentials_ReachOnlyHubThatNameCountsAs(t *testing.T) {
+	t.Parallel()
+
+	const namespace = "ns.servicebus.windows.net"
+	secrets := Secrets{Hub: hubconn.Credentials{
+		ConnectionString: "Endpoint=sb://" + namespace + "/;SharedAccessKeyName=n;SharedAccessKey=c2VjcmV0",
+	}}
+
+	spellings := []string{"", ":1", ":1:2", namespace, namespace + ":1", namespace + ".", "NS.servicebus.windows.net"}
+
+	reached := 0
+	for _, spelling := range spellings {
+		group := tenure.Group{Namespace: spelling, Stream: "Orders", Name: "billing"}
+		if client, err := secrets.Open(group); err == nil {
+			reached++
+			require.NoError(t, client.Close(t.Context()))
+			require.Equal(t, hubName{namespace: namespace, name: "orders"}, hubOf(group), spelling)
+		}
+	}
+
+	require.Equal(t, 3, reached)
+}

@@ -23,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
@@ -115,7 +116,9 @@ type Hubs struct {
 
 type hubName struct{ namespace, name string }
 
+// hubOf returns the hub that a group reads. All spellings have the same name, so they share one limit on queries.
 func hubOf(group tenure.Group) hubName {
+	group = record.FoldGroup(group)
 	return hubName{namespace: group.Namespace, name: group.Stream}
 }
 
