@@ -100,11 +100,20 @@ spec:
             - --auto-compaction-mode=periodic
             - --auto-compaction-retention=5m
             - --quota-backend-bytes=8589934592
-          envFrom:
-            - configMapRef:
-                name: etcd-bootstrap
-                optional: true
           env:
+            # Only these two keys are imported. With all, whoever can create the ConfigMap could set any option of etcd.
+            - name: INITIAL_CLUSTER
+              valueFrom:
+                configMapKeyRef:
+                  name: etcd-bootstrap
+                  key: INITIAL_CLUSTER
+                  optional: true
+            - name: ETCD_INITIAL_CLUSTER_STATE
+              valueFrom:
+                configMapKeyRef:
+                  name: etcd-bootstrap
+                  key: ETCD_INITIAL_CLUSTER_STATE
+                  optional: true
             - name: POD_NAME
               valueFrom:
                 fieldRef:

@@ -64,7 +64,7 @@ func newEtcdNodesAt(t *testing.T, secrets, host string) *etcdNodes {
 		}
 	}
 	require.Len(t, m.args(), 21)
-	require.Equal(t, "etcd-bootstrap", m.container().EnvFrom[0].ConfigMapRef.Name)
+	require.Empty(t, m.container().EnvFrom, "whoever can create that object could configure etcd")
 	require.Equal(t, int32(3), *m.set.Spec.Replicas)
 	var addresses []string // pairs: a member's address in the manifest, and here
 	var own [][]string
@@ -96,9 +96,19 @@ func (m *etcdNodes) start(i int, args []string) (log *strings.Builder) {
 	// Like Kubernetes, this leaves a reference to a missing variable unchanged.
 	environment := os.Environ()
 	references := []string{"$(POD_NAME)", fmt.Sprintf("etcd-%d", i)}
-	for name, value := range m.bootstrap {
-		environment = append(environment, name+"="+value)
-		references = append(references, "$("+name+")", value)
+	for _, variable := range m.container().Env {
+		from := variable.ValueFrom.ConfigMapKeyRef
+		if from == nil {
+			continue
+		}
+
+		require.Equal(m, "etcd-bootstrap", from.Name)
+		require.True(m, *from.Optional)
+
+		if value, exists := m.bootstrap[from.Key]; exists {
+			environment = append(environment, variable.Name+"="+value)
+			references = append(references, "$("+variable.Name+")", value)
+		}
 	}
 
 	for n, arg := range args {
