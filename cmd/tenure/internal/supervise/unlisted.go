@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -55,7 +56,7 @@ func (own ownParts) allow(id string) bool {
 	switch {
 	case own.areNumbers:
 		return isNumber(id)
-	case own.folders[folder] && strings.Contains(folder, "://"):
+	case own.folders[folder] && isURL(folder):
 		return isPlainInURL(name)
 	case own.folders[folder]:
 		return isPlain(name)
@@ -86,5 +87,23 @@ func isPlain(name string) bool {
 // reachesOutside reports whether a name looks like an absolute path, a path through a parent, a URL or an option.
 func reachesOutside(name string) bool {
 	hasParent := slices.Contains(strings.Split(name, "/"), "..")
-	return hasParent || strings.HasPrefix(name, "/") || strings.HasPrefix(name, "-") || strings.Contains(name, "://")
+	return hasParent || strings.HasPrefix(name, "/") || strings.HasPrefix(name, "-") || isURL(name)
+}
+
+// urlStart matches what clients take for the start of a URL. A colon alone is not enough, because "report-12:30.csv"
+// and "tenant:42" are ordinary names. But for these schemes, they also accept a URL without a slash.
+var urlStart = regexp.MustCompile(`(?i):[/\\]|^(data|file|ftps?|https?|jar|wss?):`)
+
+// isURL reports whether a worker may take a name for a URL.
+func isURL(name string) bool {
+	// Parsers ignore some white space and control characters, see https://url.spec.whatwg.org/#url-parsing.
+	visible := strings.Map(func(r rune) rune {
+		if r <= ' ' {
+			return -1
+		}
+
+		return r
+	}, name)
+
+	return urlStart.MatchString(visible)
 }

@@ -15,6 +15,16 @@ func TestOwnParts_AllowOnlyTheirLike(t *testing.T) {
 			allowed: []string{"b.csv", ".listed", "may/b.csv", "./b.csv", "report (1).csv", "a..b"},
 			refused: []string{"../b", "may/../../b", "..", ".", "/", "/b", "-b", ".hidden", "may/.hidden/b", "http://h/b"},
 		},
+		"names with a colon": {
+			own:     []string{"a.csv", "tenant:41"},
+			allowed: []string{"report-12:30.csv", "2027-01-04T12:30:00.json", "tenant:42", "profile:b", "may/file:b"},
+			refused: []string{"file:/srv/b.csv", "FILE:b.csv", " file:b.csv", "http:example.com", "s3:/bucket/b.csv"},
+		},
+		"URLs with one slash": {
+			own:     []string{"file:/inbox/a.csv"},
+			allowed: []string{"file:/inbox/b.csv"},
+			refused: []string{"file:/other/b.csv", "file:/inbox/%2ehidden", "b.csv"},
+		},
 		"relative paths in a hidden folder": {
 			own:     []string{".inbox/a.csv"},
 			allowed: []string{".inbox/b.csv", "may/b.csv"},
