@@ -31,6 +31,7 @@ type lastLines struct {
 
 	mu    sync.Mutex
 	lines []string
+	key   keyState
 }
 
 func newLastLines() *lastLines { return &lastLines{read: make(chan struct{})} }
@@ -48,8 +49,43 @@ const (
 // thread "main" java.io.IOException: no such order". It skips stack frames, which are indented.
 var errorLine = regexp.MustCompile(`^(?:\S.*)?(?i:error|exception|panic|fatal)`)
 
-// base64Line matches a line within a key in PEM.
-var base64Line = regexp.MustCompile(`^\s*[A-Za-z0-9+/=]+$`)
+// These find the lines of a private key in PEM, whatever a program has put around each: quotation marks, or the prefix
+// of its log. All but the last have at least 64 characters.
+var (
+	keyHeader   = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----`)
+	fullKeyLine = regexp.MustCompile(`[A-Za-z0-9+/]{64}`)
+)
+
+// keyState is where a worker's output is in relation to a private key.
+type keyState int
+
+const (
+	outsideKey keyState = iota
+	afterKeyHeader
+	withinKey
+)
+
+// isOfKey reports whether the next line is part of a private key's data. The caller holds l.mu.
+func (l *lastLines) isOfKey(line string) bool {
+	hasFooter := strings.Contains(line, "-----END ")
+	before := l.key
+	l.key = outsideKey
+
+	switch {
+	case keyHeader.MatchString(line):
+		if !hasFooter {
+			l.key = afterKeyHeader
+		}
+
+		return false
+	case before != outsideKey && !hasFooter && fullKeyLine.MatchString(line):
+		l.key = withinKey
+		return true
+	default:
+		// The last line may be shorter.
+		return before == withinKey && !hasFooter
+	}
+}
 
 func (l *lastLines) add(line []byte) {
 	// Keep more than is shown, because explain has to recognize a secret that reaches beyond lastWidth.
@@ -63,18 +99,15 @@ func (l *lastLines) add(line []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.lines = append(l.lines, text)
-	if len(l.lines) <= lastSearched {
+	// A private key can have more lines than are kept. Without its header, explain would not recognize the rest.
+	if l.isOfKey(text) {
 		return
 	}
 
-	// A private key can have more lines than are kept. Without its header, explain would not recognize the rest.
-	oldest := 0
-	if strings.HasSuffix(l.lines[0], "PRIVATE KEY-----") && base64Line.MatchString(l.lines[1]) {
-		oldest = 1
+	l.lines = append(l.lines, text)
+	if len(l.lines) > lastSearched {
+		l.lines = slices.Delete(l.lines, 0, 1)
 	}
-
-	l.lines = slices.Delete(l.lines, oldest, oldest+1)
 }
 
 // explain returns the worker's exit reason followed by its error message and, if it wrote more than one line, its last

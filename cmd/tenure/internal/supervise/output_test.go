@@ -3,6 +3,7 @@ package supervise
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -237,6 +238,32 @@ func TestLastLines_HideLongPrivateKey(t *testing.T) {
 
 	// Once the key has scrolled out, its header hides nothing else.
 	require.Contains(t, explain(slices.Repeat([]string{"error: no such order"}, lastSearched+1)...), "no such order")
+}
+
+func TestLastLines_HidePrivateKeyWithTextAroundEachLine(t *testing.T) {
+	key := slices.Concat(
+		[]string{"-----BEGIN RSA PRIVATE KEY-----"},
+		slices.Repeat([]string{strings.Repeat("canary00", 8)}, 50),
+		[]string{"canary==", "-----END RSA PRIVATE KEY-----"},
+	)
+
+	for name, format := range map[string]string{
+		"Node.js":       `    '%s\n' +`,
+		"double quotes": `  "%s\n" +`,
+		"a log":         `2027-01-04 12:00:00 error: %s`,
+	} {
+		tail := newLastLines()
+		for _, line := range key {
+			tail.add(fmt.Appendf(nil, format, line))
+		}
+
+		tail.add([]byte("Error: the key is rejected"))
+		close(tail.read)
+
+		explained := tail.explain("exit status 1", redact.NewEnvironment(nil))
+		require.NotContains(t, explained, "canary", name)
+		require.Contains(t, explained, "exit status 1: Error: the key is rejected", name)
+	}
 }
 
 func TestOutcomeOf_HasNoControlCharacters(t *testing.T) {
