@@ -3,6 +3,7 @@
 package integration_test
 
 import (
+	"os"
 	"syscall"
 	"testing"
 	"time"
@@ -146,4 +147,32 @@ func TestRestore_IsFollowedBehindProxy(t *testing.T) {
 	first.Kill()
 	status, output := command(t, "group", "list", "--endpoints", endpoints)
 	require.Zero(t, status, output)
+}
+
+// A snapshot contains etcd's users, so the runbook must tell the operator to delete one again.
+func TestRestore_BringsDeletedUserBack(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+
+	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
+	procedure := runbook.Read(t, "etcd-lost.md")
+	client := etcd.Client(t)
+
+	// The user is deleted after the backup.
+	_, err := client.UserAdd(t.Context(), "former", "password")
+	require.NoError(t, err)
+	procedure.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
+	_, err = client.UserDelete(t.Context(), "former")
+	require.NoError(t, err)
+
+	etcd.Kill(0)
+	procedure.Restore(etcd, 1, 0)
+
+	found, err := etcd.Client(t).UserList(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []string{"former"}, found.Users)
+
+	page, err := os.ReadFile("../docs/runbooks/etcd-lost.md")
+	require.NoError(t, err)
+	require.Contains(t, string(page), "etcdctl user delete")
 }
