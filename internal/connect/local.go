@@ -12,15 +12,17 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// This file keeps the client's token and password from other users of its machine.
+// This file keeps the client's token, password and requests from other users of its machine.
 //
 // By default, etcd advertises localhost:2379. To a client on another machine, that is its own, where any user can
 // listen. That user would get the token with the monitor's first probe, and the password once the client uses the
 // address.
 
-// exposesPassword reports whether the client has a password, but cannot verify who gets it.
-func (s Settings) exposesPassword() bool {
-	return s.User != "" && (!s.usesTLS() || s.InsecureSkipVerify)
+// exposesCredentials reports whether the client has a password or a certificate, but cannot verify who answers. An
+// impostor does not learn a certificate's key, but it gets the requests of a fleet that etcd would hide from it.
+func (s Settings) exposesCredentials() bool {
+	hasCredentials := s.User != "" || s.Cert != ""
+	return hasCredentials && (!s.usesTLS() || s.InsecureSkipVerify)
 }
 
 // meansOwnMachine reports whether an advertised URL leads to whichever machine dials it.
@@ -56,7 +58,7 @@ func (c remoteCredentials) ClientHandshake(
 	})
 
 	if isTCP && server.IP.IsLoopback() && !isConfigured {
-		return nil, nil, fmt.Errorf("%s leads to this machine, and gets no password or token without TLS", authority)
+		return nil, nil, fmt.Errorf("%s leads to this machine, and is not used unless TLS verifies it", authority)
 	}
 
 	return c.TransportCredentials.ClientHandshake(ctx, authority, conn) //nolint:wrapcheck // It is for gRPC.

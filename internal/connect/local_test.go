@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-func TestListNodes_OmitsOwnMachineIfPasswordIsExposed(t *testing.T) {
+func TestListNodes_OmitsOwnMachineIfCredentialsAreExposed(t *testing.T) {
 	t.Parallel()
 
 	others := []string{"http://192.0.2.7:2379", "http://etcd-1.example:2379"}
@@ -42,8 +42,10 @@ func TestListNodes_OmitsOwnMachineIfPasswordIsExposed(t *testing.T) {
 
 	require.Equal(t, others, advertisedTo(Settings{User: "shop"}))
 	require.Equal(t, others, advertisedTo(Settings{User: "shop", InsecureSkipVerify: true}))
+	require.Equal(t, others, advertisedTo(Settings{Cert: "shop.crt", InsecureSkipVerify: true}))
 
-	// TLS verifies who listens there, and without a password there is nothing to lose.
+	// TLS verifies who listens there, and without credentials there is nothing to lose.
+	require.Len(t, advertisedTo(Settings{Cert: "shop.crt"}), len(own)+len(others))
 	require.Len(t, advertisedTo(Settings{User: "shop", CACert: "ca.crt"}), len(own)+len(others))
 	require.Len(t, advertisedTo(Settings{}), len(own)+len(others))
 }

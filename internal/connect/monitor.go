@@ -170,7 +170,7 @@ func (m *monitor) listNodes(ctx context.Context) bool {
 		}
 	}
 
-	if m.conn.settings.exposesPassword() {
+	if m.conn.settings.exposesCredentials() {
 		advertised = slices.DeleteFunc(advertised, meansOwnMachine)
 	}
 
