@@ -179,15 +179,9 @@ func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error 
 		return problem.Misuse("FILE is not a regular file: "+name, "Use another name, or - for standard output.")
 	}
 
-	// Offsets and errors may be confidential. If the operator has made the file private, it stays so.
-	mode := os.FileMode(0o666)
-	if former != nil {
-		mode = former.Mode().Perm()
-	}
-
 	// Rename the file only once it is complete. A partial file would look like a valid export with fewer checkpoints.
 	partial := name + "." + rand.Text() + ".part"
-	file, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // The user picks the name.
+	file, err := transfer.CreateLike(partial, former)
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}

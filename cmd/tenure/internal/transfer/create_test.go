@@ -1,0 +1,67 @@
+package transfer
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// formerFile describes a file that only root could create here.
+type formerFile struct {
+	fs.FileInfo
+
+	mode  fs.FileMode
+	group uint32
+}
+
+func (f formerFile) Mode() fs.FileMode { return f.mode }
+func (f formerFile) Sys() any          { return &syscall.Stat_t{Gid: f.group} }
+
+func TestCreateLike_KeepsGroupOrMakesFilePrivate(t *testing.T) {
+	t.Parallel()
+
+	create := func(mode fs.FileMode, group int) (fs.FileMode, int) {
+		former := formerFile{mode: mode, group: uint32(group)} //nolint:gosec // It is not negative.
+		file, err := CreateLike(filepath.Join(t.TempDir(), "new"), former)
+		require.NoError(t, err)
+
+		info, err := file.Stat()
+		require.NoError(t, err)
+		require.NoError(t, file.Close())
+
+		stat, isKnown := info.Sys().(*syscall.Stat_t)
+		require.True(t, isKnown)
+
+		return info.Mode().Perm(), int(stat.Gid)
+	}
+
+	// A user can keep each of its own groups.
+	own, err := os.Getgroups()
+	require.NoError(t, err)
+
+	for _, group := range append(own, os.Getgid()) {
+		mode, got := create(0o640, group)
+		require.Equal(t, fs.FileMode(0o640), mode)
+		require.Equal(t, group, got)
+	}
+
+	// Only root can keep another group. For other users, the members of their own must not get its rights.
+	foreign := slices.Max(append(own, os.Getgid())) + 1
+	want := fs.FileMode(0o600)
+
+	mode, got := create(0o640, foreign)
+	if got == foreign {
+		want = 0o640
+	}
+
+	require.Equal(t, want, mode)
+
+	// A file that everyone can read stays so.
+	mode, _ = create(0o644, foreign)
+	require.Equal(t, fs.FileMode(0o644), mode)
+}
