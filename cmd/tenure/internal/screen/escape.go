@@ -11,9 +11,10 @@ import (
 // color matches a sequence that sets the color or style of the text that follows.
 var color = regexp.MustCompile(`^\x1b\[[0-9;:]*m`)
 
-// isUnsafe reports whether a character can move a terminal's cursor, send it a command, or reorder the text around it.
+// isUnsafe reports whether a character can move a terminal's cursor, send it a command, reorder the text around it, or
+// begin a line in a log viewer.
 func isUnsafe(r rune) bool {
-	return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
+	return unicode.IsControl(r) || unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
 // escape makes finished output safe for a terminal. It writes control characters, bidirectional controls and invalid

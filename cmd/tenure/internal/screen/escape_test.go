@@ -13,6 +13,7 @@ func TestEscape_WritesControlsAsCodes(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"a\x7fb\u0080\u009b\u009f":       `a\u007fb\u0080\u009b\u009f`,
+		"a\u2028b\u2029c":                `a\u2028b\u2029c`,
 		"\u202a\u202e\u2066\u2069\u200f": `\u202a\u202e\u2066\u2069\u200f`,
 		"\a\r\x1b[2J":                    `\u0007\u000d\u001b[2J`,
 		"a\x9bb":                         `a\ufffdb`,
