@@ -60,7 +60,7 @@
 // them again. Jobs continue from their restored cursors. No restart or reset is needed, provided that the record's
 // tables are restored atomically with yours: as a whole server, or with
 //
-//	pg_restore --clean --if-exists --single-transaction --dbname="$DATABASE_URL" backup.dump
+//	pg_restore --clean --if-exists --single-transaction --dbname=shop backup.dump
 //
 // Events that the database has recorded are deduplicated, even after "tenure checkpoint reset".
 // docs/runbooks/database-restored.md lists what happens after each kind of restore, and docs/operations/replay.md shows
