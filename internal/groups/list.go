@@ -80,6 +80,13 @@ func decodeList(records *paged.Records) (storedList, error) {
 		list.ids = set.Union().Partitions
 	}
 
+	// Suppose that another client has put an older version of a page. Members trust the digest, so they would never add
+	// its missing partitions again, and those would look removed.
+	if head.Digest != "" && head.Digest != DigestPartitions(list.ids) {
+		problem := &tenure.RecordError{Field: "digest", Value: head.Digest, Err: errors.New("the pages have another")}
+		return storedList{}, record.Corrupt(records.Head, problem)
+	}
+
 	return list, nil
 }
 
