@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -106,6 +107,18 @@ func (s *Snapshot) Abandoned() Abandoned {
 	})
 
 	return s.Controls.Abandoned.Without(s.Controls.Partitions).With(inList)
+}
+
+// KnowsRemovals reports whether the snapshot can tell removed and abandoned partitions from others. It cannot if the
+// list is partial, or if that or the record of abandoned partitions is corrupt.
+func (s *Snapshot) KnowsRemovals() bool {
+	for key := range s.Corrupt {
+		if strings.HasSuffix(key, "/control/"+ControlAbandoned) {
+			return false
+		}
+	}
+
+	return s.ListWritten == 0 || s.Controls.Partitions != nil
 }
 
 // abandonedHead is the head of the record of abandoned partitions, which is a paged set.
