@@ -161,7 +161,7 @@ func TestCommands_ReadAllPages(t *testing.T) {
 	// If a page is missing, its tenants do not count as removed.
 	s.put(keys+"checkpoint/initech", `{"sequence_number":7}`)
 	s.put(keys+"control/partitions", `{"partitions":[],"pages":3}`)
-	s.operate("checkpoint delete shop/sync --removed").require(t, exitOK, "0 deleted")
+	s.operate("checkpoint delete shop/sync --removed").require(t, exitFailure, "nothing was changed")
 	require.Contains(t, s.command("doctor").stdout, "page 2 of 3 is missing")
 
 	// The pages are deleted with the group.
