@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -165,20 +166,30 @@ func (p *Page) command(indent int, words []string) {
 	const continued = ` \`
 
 	margin := strings.Repeat(" ", indent)
-	line := ""
+
+	var lines []string
 	for i, word := range words {
+		last := len(lines) - 1
+
 		switch {
 		case i == 0:
-			line = margin + "  " + word
-		case p.Width == 0, ansi.StringWidth(line+" "+word+continued) <= p.Width:
-			line += " " + word
+			lines = append(lines, margin+"  "+word)
+		case p.Width == 0, ansi.StringWidth(lines[last]+" "+word+continued) <= p.Width:
+			lines[last] += " " + word
 		default:
-			_, _ = p.WriteString(line + continued + "\n")
-			line = margin + "    " + word
+			lines[last] += continued
+			lines = append(lines, margin+"    "+word)
 		}
 	}
 
-	if line != "" {
+	// A truncated line loses its closing quote or its backslash. If the operator pasted it, the shell would run the next
+	// line, which may begin with a partition ID.
+	isTooWide := func(line string) bool { return ansi.StringWidth(line) > p.Width }
+	if p.IsCut && slices.ContainsFunc(lines, isTooWide) {
+		lines = []string{margin + "  (Too wide for this window. Widen it, or see tenure doctor.)"}
+	}
+
+	for _, line := range lines {
 		_, _ = p.WriteString(line + "\n")
 	}
 }

@@ -191,7 +191,7 @@ func (f *frame) text(width int) []string {
 }
 
 func (f *frame) page(width int) *inspect.Page {
-	return &inspect.Page{Width: max(1, width-1), Names: f.Names, Connection: f.connection}
+	return &inspect.Page{Width: max(1, width-1), IsCut: true, Names: f.Names, Connection: f.connection}
 }
 
 func linesOf(page *inspect.Page) []string {
