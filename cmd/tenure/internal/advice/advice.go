@@ -65,6 +65,9 @@ func (a Advice) Connected(flags []string) Advice {
 	return a.With(flags...)
 }
 
+// Name returns the command that was passed to [Run], without operands and flags. It is empty for other advice.
+func (a Advice) Name() string { return a.name }
+
 // Words returns the words of the command, quoted. A line may be continued between any two of them.
 func (a Advice) Words() []string { return a.line.Words() }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 )
 
@@ -28,6 +29,19 @@ func (a *App) ConnectionArgs() (flags []string) {
 	}
 
 	return flags
+}
+
+// completeAdvice adds this command's flags to the advice of its error: those that select an etcd, and --dry-run if the
+// advised command has that too. Otherwise an operator who has asked for a preview would paste the real change.
+func (a *App) completeAdvice(step advice.Advice) advice.Advice {
+	if a.dryRun != nil && step.Name() != "" {
+		advised, _, err := a.dryRun.Root().Find(strings.Fields(step.Name())[1:])
+		if err == nil && advised.Flags().Lookup("dry-run") != nil {
+			step = step.With("--dry-run")
+		}
+	}
+
+	return step.Connected(a.ConnectionArgs())
 }
 
 // maybeSecret reports whether a flag may hold a password or a key instead of an address or a path. [App.hide] does not

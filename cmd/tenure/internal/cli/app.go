@@ -47,6 +47,7 @@ type App struct {
 	globalFlags *pflag.FlagSet
 	variables   map[string]string // flag name to the environment variable that set it
 	misplaced   []misplaced       // longest value first
+	dryRun      *cobra.Command    // the running command if it has --dry-run set, or else nil
 }
 
 // Startup is what a command declares about its logging and its environment. The zero value suits a command that prints
@@ -68,6 +69,10 @@ func (a *App) StartAs(s Startup) func(*cobra.Command, []string) error {
 	return func(command *cobra.Command, _ []string) error {
 		flags := command.Root().PersistentFlags()
 		a.Startup = s
+
+		if isDryRun, _ := command.Flags().GetBool("dry-run"); isDryRun {
+			a.dryRun = command
+		}
 
 		if !flags.Changed("log-level") {
 			isInteractive := s.HasOutput && IsTerminal(a.Stderr)
@@ -173,7 +178,7 @@ func (a *App) prepare(command *cobra.Command) error {
 			return err
 		}
 
-		if dryRun, _ := command.Flags().GetBool("dry-run"); dryRun && !devetcd.Exists(a.Etcd.DevDir) {
+		if a.dryRun != nil && !devetcd.Exists(a.Etcd.DevDir) {
 			return problem.Misuse("there is no --dev etcd in "+a.Etcd.DevDir+", and --dry-run does not create one",
 				"Check --dev-dir. Any command without --dry-run creates an empty one.")
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 )
 
 // Kind is the cause of a problem. It is also the exit status of the command.
@@ -60,26 +61,27 @@ func (e *Error) Error() string {
 		message += ": " + e.Err.Error()
 	}
 
-	return message + e.advice(nil)
+	return message + linesOf(e.Steps())
 }
 
-// advice returns the lines that follow the message. For connection, see [Describe].
-func (e *Error) advice(connection []string) string {
+// linesOf returns the lines that follow a message.
+func linesOf(steps []advice.Advice) string {
 	var lines strings.Builder
-	for _, step := range e.Steps() {
-		lines.WriteString("\n" + step.Connected(connection).String())
+	for _, step := range steps {
+		lines.WriteString("\n" + step.String())
 	}
 
 	return strings.ReplaceAll(lines.String(), "\n", "\n  ")
 }
 
-// Describe returns the text of err, in which the advised commands have the flags that select an etcd.
-func Describe(err error, connection []string) string {
+// Describe returns the text of err, after complete has added the caller's flags to each advised command.
+func Describe(err error, complete func(advice.Advice) advice.Advice) string {
 	// An error that wraps a problem has already copied the problem's text, so we can only replace it there.
 	all := problemsIn(err)
 	pairs := make([]string, 0, 2*len(all))
 	for _, e := range all {
-		pairs = append(pairs, e.Error(), strings.TrimSuffix(e.Error(), e.advice(nil))+e.advice(connection))
+		message := strings.TrimSuffix(e.Error(), linesOf(e.Steps()))
+		pairs = append(pairs, e.Error(), message+linesOf(lists.Map(e.Steps(), complete)))
 	}
 
 	return strings.NewReplacer(pairs...).Replace(err.Error())

@@ -281,10 +281,6 @@ func (f *resetFlags) skipByNumber(group tenure.Group) advice.Advice {
 		arguments = append(arguments, "--no-offset")
 	}
 
-	if f.dryRun {
-		arguments = append(arguments, "--dry-run")
-	}
-
 	return advice.Run("The command can read only event hubs (--source eventhubs) and files (--source files:DIR). For "+
 		"another stream, ask its source for the sequence number of the last event to skip, such as Kafka's end offset "+
 		"minus 1. Give it in place of LAST, for each partition:",
