@@ -34,7 +34,7 @@ func newOwnParts(ids []string) ownParts {
 	for _, id := range ids {
 		folder, _ := split(id)
 		own.ids[id] = true
-		own.reachOutside = own.reachOutside || reachesOutside(id)
+		own.reachOutside = own.reachOutside || reachesOutside(id) || isURL(id)
 		own.areNumbers = own.areNumbers && isNumber(id)
 
 		// In https://example.com, what follows the last slash is a host.
@@ -58,11 +58,13 @@ func (own ownParts) allow(id string) bool {
 		return isNumber(id)
 	case own.folders[folder] && isURL(folder):
 		return isPlainInURL(name)
-	case own.folders[folder]:
+	case own.folders[folder] && folder != "":
 		return isPlain(name)
 	}
 
-	return !own.reachOutside && isPlain(id)
+	isInOwnFolder := own.folders[folder] || !own.reachOutside
+
+	return isInOwnFolder && isPlain(id) && !isURL(id)
 }
 
 func isNumber(id string) bool { return id != "" && strings.Trim(id, "0123456789") == "" }
@@ -77,33 +79,31 @@ func isPlainInURL(segment string) bool {
 func split(id string) (folder, name string) { return path.Split(strings.TrimRight(id, "/")) }
 
 // isPlain reports whether a name is below the worker's folder, and leads to no hidden file such as .ssh/key.
-func isPlain(name string) bool {
+// A worker may also resolve it against a URL.
+func isPlain(name string) bool { return isPlainPath(name) && isPlainPath(asURL(name)) }
+
+func isPlainPath(name string) bool {
 	isHidden := func(segment string) bool { return strings.HasPrefix(segment, ".") && segment != "." }
 	isBelow := !reachesOutside(name) && path.Clean(name) != "."
 
 	return isBelow && !slices.ContainsFunc(strings.Split(name, "/"), isHidden)
 }
 
-// reachesOutside reports whether a name looks like an absolute path, a path through a parent, a URL or an option.
+// reachesOutside reports whether a name looks like an absolute path, a path through a parent or an option.
 func reachesOutside(name string) bool {
 	hasParent := slices.Contains(strings.Split(name, "/"), "..")
-	return hasParent || strings.HasPrefix(name, "/") || strings.HasPrefix(name, "-") || isURL(name)
+	return hasParent || strings.HasPrefix(name, "/") || strings.HasPrefix(name, "-")
 }
 
 // urlStart matches what clients take for the start of a URL. A colon alone is not enough, because "report-12:30.csv"
 // and "tenant:42" are ordinary names. But for these schemes, they also accept a URL without a slash.
-var urlStart = regexp.MustCompile(`(?i):[/\\]|^(data|file|ftps?|https?|jar|wss?):`)
+var urlStart = regexp.MustCompile(`(?i):/|^(file|ftps?|https?|jar|wss?):|^data:.*,`)
 
 // isURL reports whether a worker may take a name for a URL.
-func isURL(name string) bool {
-	// Parsers ignore some white space and control characters, see https://url.spec.whatwg.org/#url-parsing.
-	visible := strings.Map(func(r rune) rune {
-		if r <= ' ' {
-			return -1
-		}
+func isURL(name string) bool { return urlStart.MatchString(asURL(name)) }
 
-		return r
-	}, name)
-
-	return urlStart.MatchString(visible)
+// asURL returns a name as a parser of URLs sees it, see https://url.spec.whatwg.org/#url-parsing.
+func asURL(name string) string {
+	name = strings.TrimFunc(name, func(r rune) bool { return r <= ' ' })
+	return strings.NewReplacer("\t", "", "\n", "", "\r", "", `\`, "/").Replace(name)
 }

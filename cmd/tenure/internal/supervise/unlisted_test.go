@@ -16,9 +16,18 @@ func TestOwnParts_AllowOnlyTheirLike(t *testing.T) {
 			refused: []string{"../b", "may/../../b", "..", ".", "/", "/b", "-b", ".hidden", "may/.hidden/b", "http://h/b"},
 		},
 		"names with a colon": {
-			own:     []string{"a.csv", "tenant:41"},
-			allowed: []string{"report-12:30.csv", "2027-01-04T12:30:00.json", "tenant:42", "profile:b", "may/file:b"},
+			own:     []string{"a.csv", "tenant:41", "data:41"},
+			allowed: []string{"report-12:30.csv", "2027-01-04T12:30:00.json", "tenant:42", "data:42", "profile:b", "may/file:b"},
 			refused: []string{"file:/srv/b.csv", "FILE:b.csv", " file:b.csv", "http:example.com", "s3:/bucket/b.csv"},
+		},
+		"names with a colon in a folder": {
+			own:     []string{"/inbox/a.csv", "s3://bucket/in/a.csv"},
+			allowed: []string{"/inbox/Data: Q1, Q2.csv", "/inbox/file:17", "s3://bucket/in/file:17"},
+		},
+		"names that a parser of URLs changes": {
+			own:     []string{"a.csv"},
+			allowed: []string{" b.csv", `may\b.csv`},
+			refused: []string{" /b.csv", " ../b.csv", `\b.csv`, `may\..\..\b.csv`, "\t.hidden"},
 		},
 		"URLs with one slash": {
 			own:     []string{"file:/inbox/a.csv"},
