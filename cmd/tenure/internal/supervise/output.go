@@ -50,10 +50,10 @@ const (
 var errorLine = regexp.MustCompile(`^(?:\S.*)?(?i:error|exception|panic|fatal)`)
 
 // These find the lines of a private key in PEM, whatever a program has put around each: quotation marks, or the prefix
-// of its log. All but the last have at least 64 characters.
+// of its log. All of its data but the last line is wrapped at about 64 characters.
 var (
-	keyHeader   = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----`)
-	fullKeyLine = regexp.MustCompile(`[A-Za-z0-9+/]{64}`)
+	keyHeader   = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----|Proc-Type: 4,ENCRYPTED|DEK-Info: `)
+	fullKeyLine = regexp.MustCompile(`[A-Za-z0-9+/]{40}|^\s*[A-Za-z0-9+/=]+$`)
 )
 
 // keyState is where a worker's output is in relation to a private key.

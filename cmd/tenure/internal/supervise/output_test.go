@@ -266,6 +266,27 @@ func TestLastLines_HidePrivateKeyWithTextAroundEachLine(t *testing.T) {
 	}
 }
 
+func TestLastLines_HidePrivateKeyInOtherLayouts(t *testing.T) {
+	for name, test := range map[string]struct {
+		header []string
+		line   string
+	}{
+		"short lines": {[]string{"-----BEGIN PRIVATE KEY-----"}, "canary00canary00"},
+		"encrypted": {
+			[]string{"-----BEGIN RSA PRIVATE KEY-----", "Proc-Type: 4,ENCRYPTED", "DEK-Info: AES-128-CBC,00", ""},
+			strings.Repeat("canary00", 8),
+		},
+	} {
+		tail := newLastLines()
+		for _, line := range slices.Concat(test.header, slices.Repeat([]string{test.line}, 50)) {
+			tail.add([]byte(line))
+		}
+
+		close(tail.read)
+		require.NotContains(t, tail.explain("exit status 1", redact.NewEnvironment(nil)), "canary", name)
+	}
+}
+
 func TestOutcomeOf_HasNoControlCharacters(t *testing.T) {
 	_, reason := outcomeOf(errors.New("owned by a\rb\nc"))
 	require.Equal(t, "owned by a\ufffdb; c", reason)
