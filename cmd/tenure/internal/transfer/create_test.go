@@ -25,7 +25,7 @@ func (f formerFile) Sys() any          { return &syscall.Stat_t{Gid: f.group} }
 func TestCreateLike_KeepsGroupOrMakesFilePrivate(t *testing.T) {
 	t.Parallel()
 
-	create := func(mode fs.FileMode, group int) (fs.FileMode, int) {
+	replace := func(mode fs.FileMode, group int) (fs.FileMode, int) {
 		former := formerFile{mode: mode, group: uint32(group)} //nolint:gosec // It is not negative.
 		file, err := CreateLike(filepath.Join(t.TempDir(), "new"), former)
 		require.NoError(t, err)
@@ -34,19 +34,19 @@ func TestCreateLike_KeepsGroupOrMakesFilePrivate(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, file.Close())
 
-		stat, isKnown := info.Sys().(*syscall.Stat_t)
-		require.True(t, isKnown)
-
-		return info.Mode().Perm(), int(stat.Gid)
+		return info.Mode().Perm(), groupOf(info)
 	}
+
+	// The umask applies as it does to a new file.
+	allowed, _ := replace(0o666, os.Getgid())
 
 	// A user can keep each of its own groups.
 	own, err := os.Getgroups()
 	require.NoError(t, err)
 
 	for _, group := range append(own, os.Getgid()) {
-		mode, got := create(0o640, group)
-		require.Equal(t, fs.FileMode(0o640), mode)
+		mode, got := replace(0o640, group)
+		require.Equal(t, 0o640&allowed, mode)
 		require.Equal(t, group, got)
 	}
 
@@ -54,14 +54,14 @@ func TestCreateLike_KeepsGroupOrMakesFilePrivate(t *testing.T) {
 	foreign := slices.Max(append(own, os.Getgid())) + 1
 	want := fs.FileMode(0o600)
 
-	mode, got := create(0o640, foreign)
+	mode, got := replace(0o640, foreign)
 	if got == foreign {
-		want = 0o640
+		want = 0o640 & allowed
 	}
 
 	require.Equal(t, want, mode)
 
 	// A file that everyone can read stays so.
-	mode, _ = create(0o644, foreign)
-	require.Equal(t, fs.FileMode(0o644), mode)
+	mode, _ = replace(0o644, foreign)
+	require.Equal(t, 0o644&allowed, mode)
 }
