@@ -1,11 +1,15 @@
 package main
 
 import (
+	"io"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -117,4 +121,77 @@ func TestDoctor_ShortensAndEscapesAbandonedIDs(t *testing.T) {
 	require.Contains(t, shown, "last member")
 	require.NotContains(t, shown, "\x1b")
 	require.Less(t, len(shown), 20_000)
+}
+
+// The monitor's advice must not lead to a group of the same name under the operator's own prefix.
+func TestMonitor_AdviceNamesItsPrefix(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	const group = "/staging/local/orders/billing/"
+	s.put(group+"control/partitions", `{"partitions":["1"]}`)
+	s.put(group+"control/finished/1", `{"failed":true,"error":"exit status 1"}`)
+
+	address := etcdtest.FreeAddress(t)
+	(&fleet{t: t, endpoints: s.endpoints}).start("monitor", "--metrics-addr", address, "--prefix", "/staging")
+
+	state := "http://" + address + "/state?group=orders/billing"
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, state, nil)
+	require.NoError(t, err)
+	request.Close = true
+
+	var commands []string
+	require.Eventually(t, func() bool {
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return false
+		}
+
+		page, _ := io.ReadAll(response.Body)
+		commands = regexp.MustCompile(`"command":"tenure [^"]*"`).FindAllString(string(page), -1)
+
+		return response.Body.Close() == nil && len(commands) > 0
+	}, time.Minute, 50*time.Millisecond)
+
+	for _, command := range commands {
+		require.Contains(t, command, "--prefix /staging")
+	}
+}
+
+// The operator asks for a preview, and pastes the advice of the error.
+func TestAdvice_KeepsDryRun(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	s.put("/tenure/v1/local/orders/files/checkpoint/0", `{"sequence_number":5,"offset":"50"}`)
+	s.put("/tenure/v1/local/orders/files/control/partitions", `{"partitions":["0","1"]}`)
+	s.put("/tenure/v1/ns.servicebus.windows.net/clicks/audit/checkpoint/0", `{"sequence_number":5}`)
+
+	for _, line := range []string{
+		"checkpoint reset orders/files 0 --to sequence:3 --force",
+		"checkpoint reset orders/files 0 --to latest",
+		"checkpoint truncate orders/files 0 --after 3",
+		"group delete clicks/audit",
+	} {
+		refused := s.command(strings.Fields(line + " --dry-run")...)
+		advised := regexp.MustCompile(`(?m)^ +tenure .*`).FindString(refused.stderr)
+		require.Equal(t, 1, strings.Count(advised, "--dry-run"), "%s advises %q", line, advised)
+	}
+}
+
+// top truncates lines that are wider than the terminal. A command would lose a closing quote or a backslash that way.
+func TestTop_ShowsNoTruncatedCommand(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	const group = "/tenure/v1/local/files/may/"
+	long := strings.Repeat("x", 80)
+	s.put(group+"control/partitions", `{"partitions":["`+long+`"]}`)
+	s.put(group+"control/finished/"+long, `{"failed":true,"error":"exit status 1"}`)
+
+	x := onTerminal(t, "top", "files/may", "--endpoints", s.endpoints)
+	x.shows("q quit")
+	x.press("4")
+	x.shows("Too wide for this window")
+	require.NotContains(t, x.text(), "tenure partition retry")
 }
