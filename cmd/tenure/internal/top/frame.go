@@ -66,20 +66,41 @@ func (f *frame) render(width, height int, ink screen.Ink) string {
 	body := make([]string, max(0, height-len(head)-len(foot)))
 	if text != nil {
 		f.scroll = max(0, min(f.scroll, len(text)-len(body)))
-		copy(body, text[f.scroll:])
 
-		if hidden := len(text) - f.scroll - len(body); hidden > 0 && len(body) > 0 {
-			body[len(body)-1] = ink.Faint(fmt.Sprintf(" %d more lines (arrows)", hidden+1))
+		end := min(len(text), f.scroll+len(body))
+		if end < len(text) && len(body) > 0 {
+			end--
+			body[len(body)-1] = ink.Faint(fmt.Sprintf(" %d more lines (arrows)", len(text)-end))
 		}
+
+		copy(body, wholeCommands(text, f.scroll, end))
 	} else {
 		copy(body, f.grid(width, len(body), ink))
 	}
 
 	lines := slices.Concat(head, body, foot)
-	lines = lines[:min(len(lines), max(0, height))]
+	lines = wholeCommands(lines, 0, min(len(lines), max(0, height)))
 	lines = lists.Map(lines, func(line string) string { return screen.Cut(line, width) })
 
 	return strings.Join(lines, "\n")
+}
+
+// wholeCommands returns lines[from:to], with blank lines in place of a command that an edge divides. Pasted, its first
+// lines would lack the flags that select an etcd. Its last lines may begin with a partition ID, which the shell would
+// run.
+func wholeCommands(lines []string, from, to int) []string {
+	isContinued := func(i int) bool { return i >= 0 && strings.HasSuffix(lines[i], ` \`) }
+	visible := slices.Clone(lines[from:to])
+
+	for i := from; i < to && isContinued(i-1); i++ {
+		visible[i-from] = ""
+	}
+
+	for i := to - 1; i >= from && isContinued(i); i-- {
+		visible[i-from] = ""
+	}
+
+	return visible
 }
 
 func (f *frame) title(width int, ink screen.Ink) string {
