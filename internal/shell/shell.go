@@ -99,6 +99,20 @@ func (l Line) Words() []string {
 
 func (l Line) String() string { return strings.Join(l.Words(), " ") }
 
+// WithFlags is [Line.With] for the quoted words that [Cut] returns. If there are none, it adds nothing.
+func WithFlags(words, flags []string) []string {
+	if len(words) == 0 {
+		return nil
+	}
+
+	end := slices.Index(words, "--")
+	if end < 0 {
+		end = len(words)
+	}
+
+	return slices.Concat(words[:end], Line{head: flags}.Words(), words[end:])
+}
+
 // Cut finds the first command in an error of the libraries, where it follows a colon and ends a sentence. It returns
 // the text up to that colon, the command's quoted words, and the sentences after it. Without a command, before is text.
 func Cut(text string) (before string, words []string, after string) {
