@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -186,10 +187,15 @@ func (p *Page) command(indent int, words []string) {
 	// line, which may begin with a partition ID.
 	isTooWide := func(line string) bool { return ansi.StringWidth(line) > p.Width }
 	if p.IsCut && slices.ContainsFunc(lines, isTooWide) {
-		lines = []string{margin + "  (Too wide for this window. Widen it, or see tenure doctor.)"}
+		lines = []string{margin + "  (Widen the window to see this command: " + nameOf(words) + " …)"}
 	}
 
 	for _, line := range lines {
 		_, _ = p.WriteString(line + "\n")
 	}
 }
+
+// commandName matches the first words of a command, as far as they cannot be anything else.
+var commandName = regexp.MustCompile(`^[a-z]+( [a-z][a-z-]*\b){0,2}`)
+
+func nameOf(words []string) string { return commandName.FindString(strings.Join(words, " ")) }
