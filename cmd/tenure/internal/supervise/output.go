@@ -52,7 +52,7 @@ var errorLine = regexp.MustCompile(`^(?:\S.*)?(?i:error|exception|panic|fatal)`)
 // These find the lines of a private key in PEM, whatever a program has put around each: quotation marks, or the prefix
 // of its log. All of its data but the last line is wrapped at about 64 characters.
 var (
-	keyHeader   = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----|Proc-Type: 4,ENCRYPTED|DEK-Info: `)
+	keyHeader   = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----|Proc-Type: 4,ENCRYPTED`)
 	fullKeyLine = regexp.MustCompile(`[A-Za-z0-9+/]{40}|^\s*[A-Za-z0-9+/=]+$`)
 )
 
@@ -62,6 +62,7 @@ type keyState int
 const (
 	outsideKey keyState = iota
 	afterKeyHeader
+	afterCipher // of an encrypted key, which a blank line follows
 	withinKey
 )
 
@@ -78,9 +79,15 @@ func (l *lastLines) isOfKey(line string) bool {
 		}
 
 		return false
+	case before == afterKeyHeader && strings.Contains(line, "DEK-Info: "):
+		l.key = afterCipher
+		return false
 	case before != outsideKey && !hasFooter && fullKeyLine.MatchString(line):
 		l.key = withinKey
 		return true
+	case before == afterCipher:
+		l.key = afterKeyHeader
+		return false
 	default:
 		// The last line may be shorter.
 		return before == withinKey && !hasFooter

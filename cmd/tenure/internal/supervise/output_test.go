@@ -272,6 +272,10 @@ func TestLastLines_HidePrivateKeyInOtherLayouts(t *testing.T) {
 		line   string
 	}{
 		"short lines": {[]string{"-----BEGIN PRIVATE KEY-----"}, "canary00canary00"},
+		"encrypted, in a log": {
+			[]string{"- -----BEGIN RSA PRIVATE KEY-----", "- Proc-Type: 4,ENCRYPTED", "- DEK-Info: AES-128-CBC,00", "-"},
+			"- " + strings.Repeat("canary00", 8),
+		},
 		"encrypted": {
 			[]string{"-----BEGIN RSA PRIVATE KEY-----", "Proc-Type: 4,ENCRYPTED", "DEK-Info: AES-128-CBC,00", ""},
 			strings.Repeat("canary00", 8),

@@ -105,5 +105,7 @@ func isURL(name string) bool { return urlStart.MatchString(asURL(name)) }
 // asURL returns a name as a parser of URLs sees it, see https://url.spec.whatwg.org/#url-parsing.
 func asURL(name string) string {
 	name = strings.TrimFunc(name, func(r rune) bool { return r <= ' ' })
-	return strings.NewReplacer("\t", "", "\n", "", "\r", "", `\`, "/").Replace(name)
+	name = strings.NewReplacer("\t", "", "\n", "", "\r", "").Replace(name)
+
+	return strings.NewReplacer(`\`, "/", "%2e", ".", "%2E", ".").Replace(name)
 }

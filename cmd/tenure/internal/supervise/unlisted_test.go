@@ -27,7 +27,7 @@ func TestOwnParts_AllowOnlyTheirLike(t *testing.T) {
 		"names that a parser of URLs changes": {
 			own:     []string{"a.csv"},
 			allowed: []string{" b.csv", `may\b.csv`},
-			refused: []string{" /b.csv", " ../b.csv", `\b.csv`, `may\..\..\b.csv`, "\t.hidden"},
+			refused: []string{" /b.csv", " ../b.csv", `\b.csv`, `may\..\..\b.csv`, "\t.hidden", "%2e%2E/b.csv"},
 		},
 		"URLs with one slash": {
 			own:     []string{"file:/inbox/a.csv"},
