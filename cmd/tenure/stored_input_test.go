@@ -93,6 +93,11 @@ func TestCheckpointDelete_RemovedNeedsWholeList(t *testing.T) {
 		require.NotEmpty(t, s.stored(billingKeys+"checkpoint/3"), damage)
 		require.NotEmpty(t, s.stored(billingKeys+"checkpoint/4"), damage)
 	}
+
+	// The operator deletes the corrupt list, and the members have yet to write it again.
+	_, err := s.client.Delete(t.Context(), billingKeys+"control/partitions")
+	require.NoError(t, err)
+	s.operate("checkpoint delete orders/billing --removed").require(t, exitFailure, "corrupt or incomplete")
 }
 
 func TestCheckpointDelete_RemovedNeedsWholeRecordOfAbandoned(t *testing.T) {
@@ -192,6 +197,33 @@ func TestTop_ShowsNoTruncatedCommand(t *testing.T) {
 	x := onTerminal(t, "top", "files/may", "--endpoints", s.endpoints)
 	x.shows("q quit")
 	x.press("4")
-	x.shows("Too wide for this window")
-	require.NotContains(t, x.text(), "tenure partition retry")
+	x.shows("Widen the window to see this command: tenure partition retry …")
+	require.NotContains(t, x.text(), "retry local/files/may")
+}
+
+func TestPartitionPause_AllWarnsOfDamagedList(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	const group = "/tenure/v1/local/shop/sync/"
+	s.put(group+"checkpoint/acme", `{"sequence_number":7}`)
+	s.put(group+"control/partitions", `{"partitions":[],"pages":1}`)
+
+	require.Contains(t, s.operate("partition pause shop/sync --all").stderr, "--all may omit partitions")
+}
+
+// An owner does not know the operator's flags, so the screen adds them to the command in its reason.
+func TestTop_CompletesCommandOfOwner(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	const group = "/staging/local/orders/billing/"
+	s.put(group+"control/partitions", `{"partitions":["1"]}`)
+	s.put(group+"control/pause/1", `{"failed":true,"reason":"run: tenure checkpoint reset o/b 1 --to earliest"}`)
+
+	x := onTerminal(t, "top", "orders/billing", "--prefix", "/staging", "--endpoints", s.endpoints)
+	x.shows("q quit")
+	x.press("4")
+	x.shows("checkpoint reset", "partition resume")
+	require.Equal(t, strings.Count(x.text(), "   tenure "), strings.Count(x.text(), "/staging"), x.text())
 }

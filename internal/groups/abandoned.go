@@ -109,8 +109,8 @@ func (s *Snapshot) Abandoned() Abandoned {
 	return s.Controls.Abandoned.Without(s.Controls.Partitions).With(inList)
 }
 
-// KnowsRemovals reports whether the snapshot can tell removed and abandoned partitions from others. It cannot if the
-// list is partial, or if that or the record of abandoned partitions is corrupt.
+// KnowsRemovals reports whether the snapshot can tell removed and abandoned partitions from others. It cannot
+// without its whole list, or if the record of abandoned partitions is corrupt.
 func (s *Snapshot) KnowsRemovals() bool {
 	for key := range s.Corrupt {
 		if strings.HasSuffix(key, "/control/"+ControlAbandoned) {
@@ -118,7 +118,12 @@ func (s *Snapshot) KnowsRemovals() bool {
 		}
 	}
 
-	return s.ListWritten == 0 || s.Controls.Partitions != nil
+	return !s.LacksList()
+}
+
+// LacksList reports whether the group's list is partial or corrupt, or is missing although a member has written one.
+func (s *Snapshot) LacksList() bool {
+	return s.Controls.Partitions == nil && (s.ListWritten != 0 || len(s.Members) > 0)
 }
 
 // abandonedHead is the head of the record of abandoned partitions, which is a paged set.
