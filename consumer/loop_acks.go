@@ -142,12 +142,8 @@ func (d *delivery[T]) nack(r *rejection[T]) {
 
 	// The first Nack of a failed batch has ended the run, and the others only show how far the batch went.
 	if ctx := d.ownership.receiver.ctx; ctx.Err() != nil {
-		if delay > 0 {
-			d.confirmThrottle(r.place)
-		}
-
 		if class != retry.Permanent {
-			d.raiseSuspect(r.place, retry.IsOnlyCancellation(ctx, r.cause))
+			d.raiseSuspect(r.place, delay > 0, retry.IsOnlyCancellation(ctx, r.cause))
 		}
 
 		return
@@ -203,7 +199,9 @@ func (d *delivery[T]) skipRejected() error {
 
 	switch {
 	case refusal != nil:
+		// No later Nack may replace this suspect.
 		d.mu.Lock()
+		d.window.failed = nil
 		d.leaveSuspect(r.place.position)
 		d.mu.Unlock()
 

@@ -66,48 +66,61 @@ func (t throttle) next(passed, size int) throttle {
 	}
 }
 
-// delayedBatch is a Nack with a delay that has ended a run, and what to do if another event gets one too.
-type delayedBatch struct {
-	first    int      // the index of the event
-	suspect  *suspect // that this Nack has left
-	throttle throttle // which then replaces it
-}
-
-// delayedAt returns the batch of a Nack whose suspect this run has just left.
-func (w *ackWindow[T]) delayedAt(failed place) *delayedBatch {
-	next := w.throttle.next(w.from, w.size())
-	next.number = failed.position.SequenceNumber()
-
-	return &delayedBatch{first: failed.index, suspect: w.nextSuspect, throttle: next}
-}
-
-// confirmThrottle takes note of a later Nack with a delay. If only one event gets a delay, the cause may be that event,
-// as when its tenant is over a quota, and so it is the suspect. A second one shows that the cause is the load.
+// noteDelay takes note of a Nack that requests a delay, and reports whether the run leaves a throttle. The caller holds
+// d.mu.
 //
-// That also ends a throttle that has shrunk to one event, and is still refused: then the load was not the cause.
-func (d *delivery[T]) confirmThrottle(nacked place) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
+// If only one event gets a delay, the cause may be that event, as when its tenant is over a quota, and so it stays the
+// suspect. A second one shows that the cause is the load. That rule also ends a throttle that has shrunk to one event,
+// and is still refused.
+func (d *delivery[T]) noteDelay(nacked place) (isThrottled bool) {
 	w := &d.window
-	batch := w.delayed
-	if batch == nil || nacked.index == batch.first || w.settled.has(nacked.index) {
-		return
+	batch := w.failed
+
+	switch {
+	case batch == nil || batch.delay == nil:
+		return false
+	case batch.isThrottled:
+		return true
+	case nacked.index == batch.delay.index || w.settled.has(nacked.index):
+		return false
 	}
 
-	// The next run may have taken the suspect already, or a refused skip may have replaced it.
-	if !d.consumer.suspects.CompareAndDelete(d.partition.ID, batch.suspect) {
-		return
+	// The next run may have taken the suspect already.
+	if !d.consumer.suspects.CompareAndDelete(d.partition.ID, w.nextSuspect) {
+		return false
 	}
 
-	if batch.throttle.state != unthrottled {
-		d.consumer.throttles.Store(d.partition.ID, batch.throttle)
+	batch.isThrottled = true
+	if next := batch.delay.throttle; next.state != unthrottled {
+		d.consumer.throttles.Store(d.partition.ID, next)
 	}
 
 	// A destination with a bad event can have a rate limit too. If each delay ended the bisection, it might never finish.
 	if w.suspect != nil {
 		d.consumer.suspects.Store(d.partition.ID, w.suspect)
 	}
+
+	return true
+}
+
+// firstDelay is a Nack with a delay that has ended a run.
+type firstDelay struct {
+	index    int
+	throttle throttle // for the next run, if another event gets a delay too
+}
+
+// delayAt returns the firstDelay of a Nack, or nil if this run cannot leave a throttle.
+func (w *ackWindow[T]) delayAt(failed place) *firstDelay {
+	// A run that starts from a snapshot passes events that earlier runs have passed too. It would seem to get its window
+	// through each time, and then fail at the same event.
+	if w.isReplay {
+		return nil
+	}
+
+	next := w.throttle.next(w.from, w.size())
+	next.number = failed.position.SequenceNumber()
+
+	return &firstDelay{index: failed.index, throttle: next}
 }
 
 // inheritThrottle takes over the throttle that an earlier run has left, if any.
@@ -115,9 +128,12 @@ func (d *delivery[T]) inheritThrottle() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
+	stored := d.progress.stored.SequenceNumber()
+	d.window.isReplay = d.start.SequenceNumber() < stored
+
 	// If another owner has got past the event in the meantime, the throttle is out of date.
 	found, _ := d.consumer.throttles.LoadAndDelete(d.partition.ID)
-	if t, exists := found.(throttle); exists && d.progress.stored.SequenceNumber() <= t.number {
+	if t, exists := found.(throttle); exists && stored <= t.number {
 		d.window.throttle = t
 	}
 }

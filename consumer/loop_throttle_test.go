@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
@@ -123,6 +126,89 @@ func TestThrottle_SingleDelayedEventIsSuspect(t *testing.T) {
 		ack(events[101:]...)
 
 		require.Equal(t, []int64{100}, valuesOf((<-calls).receiveAll()))
+	})
+}
+
+// An HTTP client returns the cause of its context, which here has the delay of the first Nack.
+func TestThrottle_InterruptedRequestsAreNoFurtherDelays(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, calls := w.startLoop(backlog(1000), options{})
+
+		events := call.receive(1000)
+		ack(events[:100]...)
+		events[100].Nack(errRateLimit)
+		settle(events[101:], context.Cause(call.ctx))
+
+		require.Equal(t, []int64{100}, valuesOf((<-calls).receiveAll()))
+	})
+}
+
+func TestThrottle_CountsNacksBeforeRunIsCanceled(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The log is slow, so both Nacks arrive before the first has canceled the run.
+		w.logger = w.logger.WithOptions(zap.Hooks(func(entry zapcore.Entry) error {
+			if entry.Message == "event failed (will retry)" {
+				pass(time.Millisecond)
+			}
+
+			return nil
+		}))
+
+		_, call, calls := w.startLoop(backlog(300), options{})
+		events := call.receive(100)
+		go events[0].Nack(errRateLimit)
+		events[1].Nack(errRateLimit)
+
+		// A suspect would be followed by a second half.
+		call = <-calls
+		ack(call.receiveAll()...)
+		require.Len(t, call.receiveAll(), 250)
+	})
+}
+
+// A client may pass its delay only to the first event, and tell the others that their batch has failed.
+func TestThrottle_BatchWithOneDelayIsBisected(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.start(newTopic("g", 0, 999), bulk(func(first, last, n int64) error {
+			hasBad := first <= 400 && 400 <= last
+			if hasBad && n == first {
+				return errRateLimit
+			}
+
+			return brokenIf(hasBad)
+		}), options{})
+
+		require.Less(t, w.timeUntilCheckpoint(399), 2*time.Minute)
+	})
+}
+
+// The loop has no snapshot yet. So each run begins at the first event, and acknowledges those that it has sent before.
+func TestThrottle_ReplayedEventsAreNoProgress(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		bucket := &tokenBucket{rate: 100, burst: 300}
+		var sent atomic.Int64
+		sent.Store(1999)
+
+		w.start(newTopic("g", 0, 3999), consumer.Loop(time.Minute, func(ctx context.Context, r *receiver) error {
+			if err := r.StartAfter(tenure.Earliest()); err != nil {
+				return err
+			}
+
+			return inBatchesOf(500, func(events []received) {
+				old := min(len(events), max(0, int(sent.Load()+1-events[0].Value)))
+				ack(events[:old]...)
+
+				pass(50 * time.Millisecond)
+				err := bucket.take(len(events) - old)
+				settle(events[old:], err)
+
+				if err == nil {
+					sent.Store(max(sent.Load(), events[len(events)-1].Value))
+				}
+			})(ctx, r)
+		}), options{})
+
+		require.Less(t, w.await("all are sent", func() bool { return sent.Load() == 3999 }), 5*time.Minute)
 	})
 }
 

@@ -25,7 +25,7 @@ func loops() []Defect {
 			"interrupted.\n	if driver.IsCanceled(", "interrupted.\n	if false && driver.IsCanceled(",
 		), Finder{consumer, "TestLoop_IgnoresAcknowledgementsAfterCancellation"}},
 		{"A batch that fails as a whole is not bisected", delivery("loop_acks.go",
-			`d.raiseSuspect(r.place, retry.IsOnlyCancellation(ctx, r.cause))`, ``,
+			`d.raiseSuspect(r.place, delay > 0, retry.IsOnlyCancellation(ctx, r.cause))`, `_ = delay`,
 		), simulation},
 	}
 }
