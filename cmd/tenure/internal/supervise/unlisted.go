@@ -82,6 +82,7 @@ func split(id string) (folder, name string) { return path.Split(strings.TrimRigh
 // A worker may also resolve it against a URL.
 func isPlain(name string) bool { return isPlainPath(name) && isPlainPath(asURL(name)) }
 
+// isPlainPath is isPlain for a worker that opens files.
 func isPlainPath(name string) bool {
 	isHidden := func(segment string) bool { return strings.HasPrefix(segment, ".") && segment != "." }
 	isBelow := !reachesOutside(name) && path.Clean(name) != "."
