@@ -101,7 +101,7 @@ spec:
             - --auto-compaction-retention=5m
             - --quota-backend-bytes=8589934592
           env:
-            # Only these two keys are imported. With all, whoever can create the ConfigMap could set any option of etcd.
+            # Only these two keys are imported. With all, any user who can create the ConfigMap could configure etcd.
             - name: INITIAL_CLUSTER
               valueFrom:
                 configMapKeyRef:

@@ -64,7 +64,7 @@ func newEtcdNodesAt(t *testing.T, secrets, host string) *etcdNodes {
 		}
 	}
 	require.Len(t, m.args(), 21)
-	require.Empty(t, m.container().EnvFrom, "whoever can create that object could configure etcd")
+	require.Empty(t, m.container().EnvFrom, "any user who can create that object could configure etcd")
 	require.Equal(t, int32(3), *m.set.Spec.Replicas)
 	var addresses []string // pairs: a member's address in the manifest, and here
 	var own [][]string
