@@ -23,6 +23,9 @@ func lists() []Defect {
 		{"A transaction changes the pages of an assignment without its head", []build.Edit{
 			edit(groups, "planner_steps.go", `case s.isLast(), i == len(steps)-1:`, `case s.isLast(), i < 0:`),
 		}, simulation},
+		{"A member follows an assignment before all of its pages are written", []build.Edit{
+			edit(groups, "assignment.go", `head.Partial = isPartial`, `head.Partial = false`),
+		}, Finder{groups, "TestWatchAssignment_IgnoresPartialOnes"}},
 		{"A new list is visible before all of its pages are written", []build.Edit{
 			edit(groups, "list.go", `head.Partial = c.from.ids == nil`, `head.Partial = false`),
 		}, Finder{groups, "TestList_NewOneAppearsOnlyWhenComplete"}},
@@ -30,7 +33,7 @@ func lists() []Defect {
 			edit(groups, "paged_sets.go", `txn.Unchanged(c.key, revision)`, `txn.NotPutSince(c.key, revision+1000)`),
 		}, Finder{groups, "TestList_RejectsLateCopies"}},
 		{"A member follows only the head of its assignment", []build.Edit{
-			edit(groups, "assignment.go", `if head.Pages > 0 {`, `if head.Pages < 0 {`),
+			edit(groups, "assignment.go", `if head.Pages > 0 &&`, `if head.Pages < 0 &&`),
 		}, simulation},
 		{"A member keeps its copy of the pages after a restore that it has not noticed", []build.Edit{
 			edit(paged, "reader.go", `clientv3.WithRev(r.revision), `, ``),

@@ -269,13 +269,15 @@ func TestPlanner_SuccessorContinuesInterruptedAssignment(t *testing.T) {
 		require.Error(t, first.Assign(g.stopAfterWrites(1), next))
 		first.Resign(t.Context())
 
-		// Its successor finds what the member has been told.
+		// Its successor finds what has been written, and that it is not all.
 		second, found := g.elect("b")
 		require.Equal(t, letters("bcdx"), found["m"].Partitions)
+		require.True(t, found["m"].Partial)
 		require.Equal(t, found, g.snapshot().Assignments)
 
 		require.NoError(t, second.Assign(t.Context(), next))
 		require.Equal(t, letters("bdxy"), g.snapshot().Assignments["m"].Partitions)
+		require.False(t, g.snapshot().Assignments["m"].Partial)
 	})
 }
 
@@ -355,5 +357,27 @@ func TestWatchAssignment_ReportsOnlyCompleteOnes(t *testing.T) {
 		assign("abcde")
 
 		require.Equal(t, letters("abcde"), <-reported)
+	})
+}
+
+func TestWatchAssignment_IgnoresPartialOnes(t *testing.T) {
+	withPagedGroup(t, func(t *testing.T, g *pagedGroup) {
+		whole := planOf(byOwner{"m": assignTo(letters("abc")...)})
+
+		// The planner stops after the first page.
+		first, _ := g.elect("a")
+		require.Error(t, first.Assign(g.stopAfterWrites(1), whole))
+		first.Resign(t.Context())
+
+		reported := make(chan []string, 10)
+		go func() {
+			_ = g.WatchAssignment(t.Context(), g.group, "m", func(a Assignment) { reported <- a.Partitions })
+		}()
+		synctest.Wait()
+
+		// A member that runs all three must not release two of them before the successor has written the rest.
+		second, _ := g.elect("b")
+		require.NoError(t, second.Assign(t.Context(), whole))
+		require.Equal(t, letters("abc"), <-reported)
 	})
 }

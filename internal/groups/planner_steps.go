@@ -94,7 +94,8 @@ func opsOf(steps []assignStep) []clientv3.Op {
 		case s.isLast() && of.next == nil:
 			ops = append(ops, clientv3.OpDelete(of.key))
 		case s.isLast(), i == len(steps)-1:
-			ops = append(ops, clientv3.OpPut(of.key, encodeAssignmentHead(of.next, of.edit.After(s.n+1))))
+			head := encodeAssignmentHead(of.next, of.edit.After(s.n+1), !s.isLast())
+			ops = append(ops, clientv3.OpPut(of.key, head))
 		}
 	}
 

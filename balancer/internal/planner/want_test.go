@@ -414,6 +414,16 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 	}
 }
 
+// The previous planner has stopped within a's assignment. Even if that needs no further change, a ignores it.
+func TestDifference_CompletesPartialAssignment(t *testing.T) {
+	t.Parallel()
+
+	s := scene{members: "ab", owners: "ab"}.state()
+	s.assignments["a"] = groups.Assignment{Partitions: []string{"0"}, Partial: true}
+
+	require.Equal(t, map[string]*groups.Assignment{"a": {Partitions: []string{"0"}}}, difference(s, want(s)))
+}
+
 // Once the difference is written, the present members have the wanted assignments, and nothing is left to write.
 func TestDifference_LeadsToWantedAssignment(t *testing.T) {
 	t.Parallel()
