@@ -44,9 +44,12 @@ func (g *group) partitionsIn(key string) []string {
 	return slices.Compact(all)
 }
 
+// isPartial reports whether the paged set with this head needs further transactions.
+func (g *group) isPartial(key string) bool { return decode[pagedRecord](g.records[key]).Partial }
+
 // list returns the group's list of partitions.
 func (g *group) list() []string {
-	if decode[pagedRecord](g.records[listKey]).Partial {
+	if g.isPartial(listKey) {
 		return nil
 	}
 
