@@ -34,7 +34,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"PlannerRecord.Lock", "CheckpointState.Forget", "CheckpointState.Skips",
 		"CheckpointState.Blocked",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
-		"Assignment.HasNonMembers", "Assignment.Finished", "Assignment.Drained",
+		"Assignment.HasNonMembers", "Assignment.Finished", "Assignment.Drained", "Assignment.Partial",
 		"Checkpoint.EmptyOffset", "MemberRecord.Command",
 		"Snapshot.GraceCommands", "Snapshot.Holdovers", "Controls.Attempted",
 	}
