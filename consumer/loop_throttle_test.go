@@ -143,6 +143,33 @@ func TestThrottle_InterruptedRequestsAreNoFurtherDelays(t *testing.T) {
 	})
 }
 
+// The loop has a request for each event, so each delay interrupts all others.
+func TestThrottle_CountsDelayOfPreviousRun(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, calls := w.startLoop(backlog(1000), options{})
+		refuseFirst := func(events []received) {
+			events[0].Nack(errRateLimit)
+			settle(events[1:], context.Cause(call.ctx))
+		}
+
+		// The first refused event is a suspect, and succeeds alone.
+		refuseFirst(call.receive(400))
+		call = <-calls
+		suspect := call.receiveAll()
+		require.Equal(t, []int64{0}, valuesOf(suspect))
+		ack(suspect...)
+
+		// The next is refused too, so the cause is the load. The window halves for as long as that goes on.
+		events := call.receive(400)
+		for _, size := range []int{200, 100} {
+			refuseFirst(events)
+			call = <-calls
+			events = call.receiveAll()
+			require.Len(t, events, size)
+		}
+	})
+}
+
 func TestThrottle_CountsNacksBeforeRunIsCanceled(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		// The log is slow, so both Nacks arrive before the first has canceled the run.
