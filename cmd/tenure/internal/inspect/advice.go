@@ -186,7 +186,7 @@ func (p *Page) command(indent int, words []string) {
 	// A truncated line loses its closing quote or its backslash. If the operator pasted it, the shell would run the next
 	// line, which may begin with a partition ID.
 	isTooWide := func(line string) bool { return ansi.StringWidth(line) > p.Width }
-	if p.IsCut && slices.ContainsFunc(lines, isTooWide) {
+	if p.MaxCommandLines > 0 && (len(lines) > p.MaxCommandLines || slices.ContainsFunc(lines, isTooWide)) {
 		lines = []string{margin + "  (Widen the window to see this command: " + nameOf(words) + " …)"}
 	}
 

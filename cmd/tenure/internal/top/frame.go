@@ -60,7 +60,7 @@ func (f *frame) render(width, height int, ink screen.Ink) string {
 	head = append(head, problem...)
 	head = append(head, "")
 
-	text := f.text(width)
+	text := f.text(width, height)
 	foot := f.foot(height-len(problem), text != nil, ink)
 
 	body := make([]string, max(0, height-len(head)-len(foot)))
@@ -171,14 +171,18 @@ func (f *frame) worstProblem(width, height int, ink screen.Ink) []string {
 		shown := worst
 		shown.Do = worst.Do[:min(steps, len(worst.Do))]
 
-		page := f.page(width)
+		page := f.page(width, height/3)
 		page.Findings([]inspect.Finding{shown})
 
 		return linesOf(page)
 	}
 
 	what := len(render(0))
-	lines := slices.Delete(render(1), min(what, maxLines), what)
+	all := render(1)
+
+	// The error itself may have a command, from its owner.
+	start := slices.DeleteFunc(wholeCommands(all, 0, min(what, maxLines)), func(line string) bool { return line == "" })
+	lines := slices.Concat(start, all[what:])
 
 	if what > maxLines || len(worst.Do) > 1 || len(found) > 1 {
 		count := screen.Count(len(found), "problem", "problems")
@@ -189,9 +193,9 @@ func (f *frame) worstProblem(width, height int, ink screen.Ink) []string {
 }
 
 // text returns the lines of the current view, or nil if the view is a table.
-func (f *frame) text(width int) []string {
+func (f *frame) text(width, height int) []string {
 	if f.detail != nil {
-		return f.details(width)
+		return f.details(width, height)
 	}
 
 	if f.tab == changes && len(f.Changes) == 0 {
@@ -202,7 +206,8 @@ func (f *frame) text(width int) []string {
 		return nil
 	}
 
-	page := f.page(width)
+	// The head has four lines, and the keys and the count of further lines have one each.
+	page := f.page(width, height-6)
 	page.Findings(f.Found)
 	if len(f.Found) == 0 {
 		page.Linef("There are none.")
@@ -211,8 +216,11 @@ func (f *frame) text(width int) []string {
 	return linesOf(page)
 }
 
-func (f *frame) page(width int) *inspect.Page {
-	return &inspect.Page{Width: max(1, width-1), IsCut: true, Names: f.Names, Connection: f.connection}
+// page returns a page that only names a command with more than commandLines lines.
+func (f *frame) page(width, commandLines int) *inspect.Page {
+	return &inspect.Page{
+		Width: max(1, width-1), MaxCommandLines: max(1, commandLines), Names: f.Names, Connection: f.connection,
+	}
 }
 
 func linesOf(page *inspect.Page) []string {
@@ -277,8 +285,8 @@ func (f *frame) foot(height int, isText bool, ink screen.Ink) []string {
 }
 
 // details returns the lines of the opened partition, as "tenure partition show" prints them.
-func (f *frame) details(width int) []string {
-	page := f.page(width)
+func (f *frame) details(width, height int) []string {
+	page := f.page(width, height/3)
 	d := f.detail
 
 	i := slices.IndexFunc(f.Partitions, func(p inspect.Partition) bool { return p.ID == d.partition })

@@ -1,6 +1,7 @@
 package top
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -29,9 +30,55 @@ func TestRender_ShowsCommandsWholeOrNotAtAll(t *testing.T) {
 		for scroll := range 10 {
 			f.scroll = scroll
 			shown := f.render(80, height, screen.Ink{})
-			require.Equal(t, strings.Count(shown, "tenure partition"), strings.Count(shown, "/staging"), shown)
+			require.Equal(t, strings.Count(shown, "retry local"), strings.Count(shown, "/staging"), shown)
 		}
 	}
 
 	require.Contains(t, f.render(80, 24, screen.Ink{}), "second.csv --prefix /staging")
+}
+
+// The worst problem is cut after three lines, and here the owner's reason has a command.
+func TestRender_WorstProblemDividesNoCommand(t *testing.T) {
+	t.Parallel()
+
+	f := sampleFrame()
+	f.connection = []string{"--endpoints", "etcd-0.staging.example.com:2379", "--prefix", "/staging"}
+	f.Found = []inspect.Finding{{
+		Severity: inspect.Problem,
+		What: "partition 1 is paused by its owner: the stream has gone back to sequence number 5 or earlier, and reuses " +
+			"the later numbers. With N as the last event that has survived, or -1 if none has, run: tenure checkpoint " +
+			"truncate local/orders/billing 1 --after N. If a reset or a skip has gone past the end, undo that and resume",
+	}}
+
+	for width := 80; width <= 240; width++ {
+		shown := f.render(width, 24, screen.Ink{})
+		require.Equal(t, strings.Count(shown, "  tenure "), strings.Count(shown, "/staging"), shown)
+	}
+}
+
+func TestRender_NamesCommandThatIsTallerThanWindow(t *testing.T) {
+	t.Parallel()
+
+	// A job has 32 failed parts, which is the most that a command names.
+	operands := []string{"local/files/may"}
+	for i := range 32 {
+		operands = append(operands, fmt.Sprintf("3f2b8c1e-9d4a-4b7e-8a65-0c1d2e3f4a%02d", i))
+	}
+
+	f := sampleFrame()
+	f.Found = []inspect.Finding{{
+		Severity: inspect.Problem,
+		What:     "32 parts have failed",
+		Do:       []advice.Advice{advice.Run("Retry:", "tenure partition retry", operands...)},
+	}}
+
+	// The first screen still has room for its table.
+	first := f.render(80, 24, screen.Ink{})
+	require.Contains(t, first, "to see this command: tenure partition retry …")
+	require.Contains(t, first, "PARTITION")
+
+	// The problems tab names it too, and shows it in a larger window.
+	f.tab = problems
+	require.Contains(t, f.render(80, 24, screen.Ink{}), "to see this command: tenure partition retry …")
+	require.Contains(t, f.render(160, 24, screen.Ink{}), operands[32])
 }
