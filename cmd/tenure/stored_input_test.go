@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"net/url"
@@ -8,11 +9,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -226,4 +230,37 @@ func TestTop_CompletesCommandOfOwner(t *testing.T) {
 	x.press("4")
 	x.shows("checkpoint reset", "partition resume")
 	require.Equal(t, strings.Count(x.text(), "   tenure "), strings.Count(x.text(), "/staging"), x.text())
+}
+
+func TestPartitionShow_CompletesCommandOfOwnerInPipe(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	const group = "/staging/local/orders/billing/"
+	s.put(group+"control/partitions", `{"partitions":["1"]}`)
+	s.put(group+"control/pause/1", `{"failed":true,"reason":"run: tenure checkpoint reset o/b 1 --to earliest. Then wait"}`)
+
+	shown := s.operate("partition show orders/billing 1 --prefix /staging").stdout
+	require.Regexp(t, `run: tenure checkpoint reset o/b 1 --to earliest .*--prefix /staging.*\. Then wait`, shown)
+}
+
+// A service has no tenants yet, so its member has written no list.
+func TestCheckpointDelete_RemovedAcceptsGroupWithoutPartitions(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	none := func(context.Context) ([]string, error) { return nil, nil }
+	idle := func(context.Context, *balancer.Partition) error { return nil }
+	member, err := balancer.New(s.client, tenure.NewGroup("shop", "sync"), none, idle, &balancer.Options{OwnerID: "a"})
+	require.NoError(t, err)
+
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() { _ = member.Run(t.Context()) })
+
+	hasJoined := func() bool { return s.stored("/tenure/v1/local/shop/sync/member/a") != "" }
+	require.Eventually(t, hasJoined, time.Minute, 50*time.Millisecond)
+
+	require.NotContains(t, s.operate("checkpoint delete shop/sync --removed").stderr, "corrupt")
+	require.NotContains(t, s.operate("partition remove shop/sync --abandoned").stderr, "corrupt")
 }

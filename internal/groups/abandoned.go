@@ -123,7 +123,11 @@ func (s *Snapshot) KnowsRemovals() bool {
 
 // LacksList reports whether the group's list is partial or corrupt, or is missing although a member has written one.
 func (s *Snapshot) LacksList() bool {
-	return s.Controls.Partitions == nil && (s.ListWritten != 0 || len(s.Members) > 0)
+	// Members whose sources have never listed a partition write no list.
+	hasHadPartitions := len(s.Ownerships)+len(s.Checkpoints) > 0
+	isExpected := s.ListWritten != 0 || (len(s.Members) > 0 && hasHadPartitions)
+
+	return s.Controls.Partitions == nil && isExpected
 }
 
 // abandonedHead is the head of the record of abandoned partitions, which is a paged set.
