@@ -35,7 +35,8 @@ const (
 	// not encoded, so those may occur. But digits before a slash are a port, as in http://api:80/users/ann@shop.
 	inURL = `://[^/\s:"\\\[]*:((?:/|\d*[^\d/\s"\\])[^\s"\\]*|\d+)@`
 
-	inPEM = `-----BEGIN [A-Z ]*PRIVATE KEY-----([^-"]+)`
+	// inPEM ends at the footer. Only the two headers of an encrypted key have dashes too.
+	inPEM = `-----BEGIN [A-Z ]*PRIVATE KEY-----((?:Proc-Type|DEK-Info: [A-Z0-9-]+|[^-"])+)`
 )
 
 // Text hides the secrets of connection strings, URLs and private keys.

@@ -22,6 +22,7 @@ const (
 func TestText_RedactsSecrets(t *testing.T) {
 	t.Parallel()
 	const begin, end = "-----BEGIN PRIVATE KEY-----", "-----END PRIVATE KEY-----\n"
+	const encrypted = `\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nMIGHAgEA\n`
 	for text, want := range map[string]string{ //nolint:gosec // The secrets are made up.
 		"dial " + connection + " failed":                    "dial " + connection[:len(connection)-len(key)] + "*** failed",
 		"postgres://ann:open-sesame@db:5432/orders refused": "postgres://ann:***@db:5432/orders refused",
@@ -29,6 +30,7 @@ func TestText_RedactsSecrets(t *testing.T) {
 		`host=db password='open sesame' user=ann`:           `host=db password='***' user=ann`,
 		"GET https://x.example/c?sv=1&sig=abc%2Bdef&se=2":   "GET https://x.example/c?sv=1&sig=***&se=2",
 		"cannot parse " + pem:                               "cannot parse " + begin + "***" + end,
+		begin + encrypted + end:                             begin + "***" + end,
 	} {
 		require.Equal(t, want, Text(text))
 	}
