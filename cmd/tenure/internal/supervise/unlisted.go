@@ -80,7 +80,9 @@ func split(id string) (folder, name string) { return path.Split(strings.TrimRigh
 
 // isPlain reports whether a name is below the worker's folder, and leads to no hidden file such as .ssh/key.
 // A worker may also resolve it against a URL.
-func isPlain(name string) bool { return isPlainPath(name) && isPlainPath(asURL(name)) }
+func isPlain(name string) bool {
+	return isPlainPath(name) && isPlainPath(asURL(name)) && !hasParent(asDecoded(asURL(name)))
+}
 
 // isPlainPath is isPlain for a worker that opens files.
 func isPlainPath(name string) bool {
@@ -92,8 +94,14 @@ func isPlainPath(name string) bool {
 
 // reachesOutside reports whether a name looks like an absolute path, a path through a parent or an option.
 func reachesOutside(name string) bool {
-	hasParent := slices.Contains(strings.Split(name, "/"), "..")
-	return hasParent || strings.HasPrefix(name, "/") || strings.HasPrefix(name, "-")
+	return hasParent(name) || strings.HasPrefix(name, "/") || strings.HasPrefix(name, "-")
+}
+
+func hasParent(name string) bool { return slices.Contains(strings.Split(name, "/"), "..") }
+
+// asDecoded returns a URL's path as a server sees it that also decodes slashes.
+func asDecoded(name string) string {
+	return strings.NewReplacer("%2f", "/", "%2F", "/", "%5c", "/", "%5C", "/").Replace(name)
 }
 
 // urlStart matches what clients take for the start of a URL. A colon alone is not enough, because "report-12:30.csv"

@@ -29,6 +29,11 @@ func TestOwnParts_AllowOnlyTheirLike(t *testing.T) {
 			allowed: []string{" b.csv", `may\b.csv`},
 			refused: []string{" /b.csv", " ../b.csv", `\b.csv`, `may\..\..\b.csv`, "\t.hidden", "%2e%2E/b.csv"},
 		},
+		"escapes in names": {
+			own:     []string{"a.csv"},
+			allowed: []string{"b%2Ecsv", "50%.csv", "%2Fmay%2Fb.csv", "https%3A%2F%2Fexample.com%2Fb"},
+			refused: []string{"x%2F..%2F..%2Fb.csv", "%2e%2e%5cb.csv"},
+		},
 		"URLs with one slash": {
 			own:     []string{"file:/inbox/a.csv"},
 			allowed: []string{"file:/inbox/b.csv"},
