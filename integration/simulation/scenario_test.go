@@ -266,6 +266,7 @@ func (s step) validate() error {
 		{"How", s.How, append(variantsOf(s.Do), "")},
 		{"On", s.On, []string{
 			"", "planner", "failure", "success", "skip", "ownership/", "checkpoint/", "control/finished/", "control/attempts/",
+			"partial assignment",
 		}},
 	} {
 		if !slices.Contains(field.allowed, field.value) {

@@ -260,7 +260,10 @@ func (w *world) awaitMoment(s step) step {
 }
 
 // happened starts the step that waits for this moment, if any.
-func (w *world) happened(moment string, p *partition) {
+func (w *world) happened(moment string, p *partition) { w.happenedTo(moment, p.lastOwner, p) }
+
+// happenedTo is happened for a step that hits another member than the partition's owner. m may be nil.
+func (w *world) happenedTo(moment string, m *member, p *partition) {
 	if w.armed == nil || w.armed.step.On != moment {
 		return
 	}
@@ -268,8 +271,8 @@ func (w *world) happened(moment string, p *partition) {
 	aimed := &w.armed.step
 	aimed.Group = p.group.index
 	aimed.Partition = p.index
-	if p.lastOwner != nil {
-		aimed.Machine = p.lastOwner.process.machine
+	if m != nil {
+		aimed.Machine = m.process.machine
 	}
 
 	close(w.armed.fired)
