@@ -238,10 +238,10 @@ func TestPartitionShow_CompletesCommandOfOwnerInPipe(t *testing.T) {
 	s := see(t)
 	const group = "/staging/local/orders/billing/"
 	s.put(group+"control/partitions", `{"partitions":["1"]}`)
-	s.put(group+"control/pause/1", `{"failed":true,"reason":"run: tenure checkpoint reset o/b 1 --to earliest. Then wait"}`)
+	s.put(group+"control/pause/1", `{"failed":true,"reason":"run: tenure checkpoint reset o/b 1 --to earliest. Wait"}`)
 
 	shown := s.operate("partition show orders/billing 1 --prefix /staging").stdout
-	require.Regexp(t, `run: tenure checkpoint reset o/b 1 --to earliest .*--prefix /staging.*\. Then wait`, shown)
+	require.Regexp(t, `run: tenure checkpoint reset o/b 1 --to earliest .*--prefix /staging.*\. Wait`, shown)
 }
 
 // A service has no tenants yet, so its member has written no list.
