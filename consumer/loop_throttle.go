@@ -135,7 +135,6 @@ func (d *delivery[T]) inheritThrottle() {
 	found, _ := d.consumer.throttles.LoadAndDelete(d.partition.ID)
 	if t, exists := found.(throttle); exists && stored <= t.number {
 		d.window.throttle = t
-		d.window.followsDelay = true
 	}
 }
 

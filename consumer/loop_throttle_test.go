@@ -143,29 +143,22 @@ func TestThrottle_InterruptedRequestsAreNoFurtherDelays(t *testing.T) {
 	})
 }
 
-// The loop has a request for each event, so each delay interrupts all others.
-func TestThrottle_CountsDelayOfPreviousRun(t *testing.T) {
+// Both events may belong to a tenant that is over its quota. Each half would cost the other tenants a whole delay.
+func TestThrottle_DelaysInSeparateRunsLeaveSuspects(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		_, call, calls := w.startLoop(backlog(1000), options{})
-		refuseFirst := func(events []received) {
-			events[0].Nack(errRateLimit)
-			settle(events[1:], context.Cause(call.ctx))
-		}
 
-		// The first refused event is a suspect, and succeeds alone.
-		refuseFirst(call.receive(400))
-		call = <-calls
-		suspect := call.receiveAll()
-		require.Equal(t, []int64{0}, valuesOf(suspect))
-		ack(suspect...)
+		for range 2 {
+			// The delay interrupts the requests for the later events.
+			events := call.receive(400)
+			ack(events[:100]...)
+			events[100].Nack(errRateLimit)
+			settle(events[101:], context.Cause(call.ctx))
 
-		// The next is refused too, so the cause is the load. The window halves for as long as that goes on.
-		events := call.receive(400)
-		for _, size := range []int{200, 100} {
-			refuseFirst(events)
 			call = <-calls
-			events = call.receiveAll()
-			require.Len(t, events, size)
+			suspect := call.receiveAll()
+			require.Equal(t, valuesOf(events[100:101]), valuesOf(suspect))
+			ack(suspect...)
 		}
 	})
 }
