@@ -123,13 +123,3 @@ func Cut(text string) (before string, words []string, after string) {
 
 	return text[:at[0]+1], oneWord.FindAllString(text[at[2]:at[3]], -1), text[at[1]:]
 }
-
-// Sentence is the inverse of [Cut].
-func Sentence(before string, words []string, after string) string {
-	text := strings.Join(slices.Concat([]string{before}, words), " ")
-	if after == "" {
-		return text
-	}
-
-	return text + ". " + after
-}
