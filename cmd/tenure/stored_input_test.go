@@ -201,7 +201,7 @@ func TestTop_ShowsNoTruncatedCommand(t *testing.T) {
 	x := onTerminal(t, "top", "files/may", "--endpoints", s.endpoints)
 	x.shows("q quit")
 	x.press("4")
-	x.shows("Widen the window to see this command: tenure partition retry …")
+	x.shows("Enlarge the window to see this command: tenure partition retry …")
 	require.NotContains(t, x.text(), "retry local/files/may")
 }
 

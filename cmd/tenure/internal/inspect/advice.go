@@ -187,7 +187,7 @@ func (p *Page) command(indent int, words []string) {
 	// line, which may begin with a partition ID.
 	isTooWide := func(line string) bool { return ansi.StringWidth(line) > p.Width }
 	if p.MaxCommandLines > 0 && (len(lines) > p.MaxCommandLines || slices.ContainsFunc(lines, isTooWide)) {
-		lines = []string{margin + "  (Widen the window to see this command: " + nameOf(words) + " …)"}
+		lines = []string{margin + "  (Enlarge the window to see this command: " + nameOf(words) + " …)"}
 	}
 
 	for _, line := range lines {

@@ -60,7 +60,7 @@ func (f *frame) render(width, height int, ink screen.Ink) string {
 	head = append(head, problem...)
 	head = append(head, "")
 
-	text := f.text(width, height)
+	text := f.text(width, height-len(problem))
 	foot := f.foot(height-len(problem), text != nil, ink)
 
 	body := make([]string, max(0, height-len(head)-len(foot)))
@@ -194,8 +194,11 @@ func (f *frame) worstProblem(width, height int, ink screen.Ink) []string {
 
 // text returns the lines of the current view, or nil if the view is a table.
 func (f *frame) text(width, height int) []string {
+	// The head has four lines, and the keys and the count of further lines have one each.
+	page := f.page(width, height-6)
+
 	if f.detail != nil {
-		return f.details(width, height)
+		return f.details(page)
 	}
 
 	if f.tab == changes && len(f.Changes) == 0 {
@@ -206,8 +209,6 @@ func (f *frame) text(width, height int) []string {
 		return nil
 	}
 
-	// The head has four lines, and the keys and the count of further lines have one each.
-	page := f.page(width, height-6)
 	page.Findings(f.Found)
 	if len(f.Found) == 0 {
 		page.Linef("There are none.")
@@ -285,8 +286,7 @@ func (f *frame) foot(height int, isText bool, ink screen.Ink) []string {
 }
 
 // details returns the lines of the opened partition, as "tenure partition show" prints them.
-func (f *frame) details(width, height int) []string {
-	page := f.page(width, height/3)
+func (f *frame) details(page *inspect.Page) []string {
 	d := f.detail
 
 	i := slices.IndexFunc(f.Partitions, func(p inspect.Partition) bool { return p.ID == d.partition })

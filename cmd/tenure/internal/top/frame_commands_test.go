@@ -82,3 +82,27 @@ func TestRender_NamesCommandThatIsTallerThanWindow(t *testing.T) {
 	require.Contains(t, f.render(80, 24, screen.Ink{}), "to see this command: tenure partition retry …")
 	require.Contains(t, f.render(160, 24, screen.Ink{}), operands[32])
 }
+
+func TestRender_DetailsShowCommandThatFits(t *testing.T) {
+	t.Parallel()
+
+	// With these flags, the command has five lines.
+	f := sampleFrame()
+	f.connection = []string{
+		"--endpoints", "https://etcd-0.etcd.staging.svc.cluster.local:2379",
+		"--cacert", "/etc/kubernetes/pki/etcd/staging/ca.crt",
+		"--cert", "/etc/kubernetes/pki/etcd/staging/operator-client.crt",
+		"--key", "/etc/kubernetes/pki/etcd/staging/operator-client.key", "--prefix", "/staging",
+	}
+	f.Partitions[7].Condition = inspect.Condition{State: inspect.Unclaimed}
+	f.Partitions[7].Corrupt = []string{"run: tenure checkpoint reset local/orders/billing 7 --to earliest"}
+	f.detail = &detail{partition: "7"}
+
+	var seen strings.Builder
+	for scroll := range 30 {
+		f.scroll = scroll
+		seen.WriteString(f.render(80, 12, screen.Ink{}))
+	}
+
+	require.Contains(t, seen.String(), "reset local/orders/billing 7")
+}
