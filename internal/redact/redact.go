@@ -36,7 +36,7 @@ const (
 	inURL = `://[^/\s:"\\\[]*:((?:/|\d*[^\d/\s"\\])[^\s"\\]*|\d+)@`
 
 	// inPEM ends at the footer. Only the two headers of an encrypted key have dashes too.
-	inPEM = `-----BEGIN [A-Z ]*PRIVATE KEY-----((?:Proc-Type|DEK-Info: [A-Z0-9-]+|[^-"])+)`
+	inPEM = `-----BEGIN [A-Z ]*PRIVATE KEY-----((?:Proc-Type|DEK-Info: [A-Z0-9-]+|\\[^-"]|[^-"\\])+)`
 )
 
 // Text hides the secrets of connection strings, URLs and private keys.

@@ -30,6 +30,7 @@ func TestText_RedactsSecrets(t *testing.T) {
 		`host=db password='open sesame' user=ann`:           `host=db password='***' user=ann`,
 		"GET https://x.example/c?sv=1&sig=abc%2Bdef&se=2":   "GET https://x.example/c?sv=1&sig=***&se=2",
 		"cannot parse " + pem:                               "cannot parse " + begin + "***" + end,
+		`{"error":"\"` + begin + `\nMIGH\""}`:               `{"error":"\"` + begin + `***\""}`,
 		begin + encrypted + end:                             begin + "***" + end,
 	} {
 		require.Equal(t, want, Text(text))
