@@ -35,8 +35,11 @@ const (
 	// not encoded, so those may occur. But digits before a slash are a port, as in http://api:80/users/ann@shop.
 	inURL = `://[^/\s:"\\\[]*:((?:/|\d*[^\d/\s"\\])[^\s"\\]*|\d+)@`
 
-	// inPEM ends at the footer. Only the two headers of an encrypted key have dashes too.
-	inPEM = `-----BEGIN [A-Z ]*PRIVATE KEY-----((?:Proc-Type|DEK-Info: [A-Z0-9-]+|\\[^-"]|[^-"\\])+)`
+	// inPEM ends at the footer, or without one at the first dash. The two headers of an encrypted key have dashes too.
+	// They count only with a footer, or the match could end within a later secret, and leave the rest of that visible.
+	inPEM = `-----BEGIN [A-Z ]*PRIVATE KEY-----` +
+		`(?:((?:Proc-Type|DEK-Info: \w+(?:-\w+)*|` + ofKey + `)+)-----END|((?:` + ofKey + `)+))`
+	ofKey = `\\[^-"]|[^-"\\]`
 )
 
 // Text hides the secrets of connection strings, URLs and private keys.

@@ -31,6 +31,7 @@ func TestText_RedactsSecrets(t *testing.T) {
 		"GET https://x.example/c?sv=1&sig=abc%2Bdef&se=2":   "GET https://x.example/c?sv=1&sig=***&se=2",
 		"cannot parse " + pem:                               "cannot parse " + begin + "***" + end,
 		`{"error":"\"` + begin + `\nMIGH\""}`:               `{"error":"\"` + begin + `***\""}`,
+		begin + "Proc-Type: 4 token=a-b":                    begin + "***-Type: 4 token=***",
 		begin + encrypted + end:                             begin + "***" + end,
 	} {
 		require.Equal(t, want, Text(text))
