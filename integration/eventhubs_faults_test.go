@@ -230,7 +230,7 @@ func TestEventHubs_ReportsRejectedStartOffset(t *testing.T) {
 	err := failed.await(t, eventhubs.ErrStartRefused)
 	group := record.FoldGroup(s.group()).String()
 	require.ErrorContains(t, err, "partition 1 of "+group+" cannot start after offset 99999")
-	require.ErrorContains(t, err, "tenure checkpoint reset "+shell.Quote(group)+" 1 --to earliest --force")
+	require.ErrorContains(t, err, "tenure checkpoint reset "+shell.Quote(group)+" 1 --to earliest --force. ")
 	s.await("the other partition is read", func() bool { return len(s.handled["0"]) == 10 })
 
 	_, err = s.command("checkpoint", "reset", group, "1", "--to", "earliest", "--force")

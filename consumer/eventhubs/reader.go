@@ -182,7 +182,8 @@ func (r *reader) startRejected(ctx context.Context, what string, err error) erro
 	}
 
 	// The error of Event Hubs comes last: it is long, and only the start of ours is stored.
-	return fmt.Errorf("%w: %s (%s cannot start %s: %w)", ErrStartRefused, remedy, what, describe(r.start), err)
+	// The command ends a sentence, so that screens find it and add the operator's flags.
+	return fmt.Errorf("%w: %s. (%s cannot start %s: %w)", ErrStartRefused, remedy, what, describe(r.start), err)
 }
 
 // notFound determines whether the hub or the consumer group is missing. A link fails with the same condition for both.
