@@ -156,6 +156,12 @@ func (l *partLedger) Step(ctx context.Context) (done bool, progress string, err 
 	err = l.await(ctx, g.w, g.spec.Dependency.Connection.get())
 	p := g.partition(l.of.ID).part
 	done, next := p.isDone(), len(p.steps)
+
+	// The previous owner has died after the last step, so no call is left that could succeed.
+	if g.w.excuses(limitNoCall, done && err == nil) {
+		l.m.mayHaveWorked = true
+	}
+
 	unlock()
 
 	if done || err != nil {
