@@ -967,6 +967,12 @@ func (c *consumers) remaining(p *partition) (n int, isStuck bool) {
 	l := p.log
 	due, isStuck := l.due(l.program(), l.isStuck)
 
+	// An event that may be missed is work too, once the program has failed on it.
+	if !isStuck {
+		hasFailed := func(e *event) bool { return e.fate == fateUnsure && l.currentRun().failing[e] != nil }
+		due = append(due, filter(l.events, hasFailed)...)
+	}
+
 	// Each attempt brings a skip closer, too.
 	n = 10 * len(due)
 	retries, _ := record.DecodeRetries(l.checkpoint.State.Retries)
@@ -978,11 +984,6 @@ func (c *consumers) remaining(p *partition) (n int, isStuck bool) {
 
 	if n > 0 || !isStuck {
 		n += count(l.events, (*event).mayBeReadAgain)
-	}
-
-	// An event that may be missed is work too, once the program has failed on it.
-	if !isStuck {
-		n += count(l.events, func(e *event) bool { return e.fate == fateUnsure && l.currentRun().failing[e] != nil })
 	}
 
 	if c.hasInput() || l.isAttended {

@@ -196,6 +196,10 @@ func (w *world) converge() {
 
 	for _, g := range w.groups {
 		g.membersBecomeReady()
+
+		// If only a new member lists a partition, the model has just learned where that starts, and so what it owes.
+		g.groupsCatchUp()
+
 		g.failuresAreCleared()
 		g.membersStayAlive()
 	}
