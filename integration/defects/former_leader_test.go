@@ -12,7 +12,7 @@ func formerLeaders() []Defect {
 	return []Defect{
 		{"No holdover is put after an election", []build.Edit{
 			edit("lease", "holdover.go", `put == nil || raftTerm == r.term.grantedIn`, `true`),
-		}, simulation},
+		}, members},
 		{"Members do not wait for holdovers", []build.Edit{
 			edit("etcdstore", "holdover.go", `range inForce(listing) {`, `range inForce(listing[:0]) {`),
 		}, members},

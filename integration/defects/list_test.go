@@ -40,6 +40,7 @@ func lists() []Defect {
 		}, Finder{"balancer", "TestPages_CopiesDoNotOutliveRestore"}},
 		{"The planner prunes from a view that lacks a lost event", []build.Edit{
 			edit(planner, "state.go", `p.viewIsRead = false`, `p.viewIsRead = true`),
+			edit(groups, "list.go", `head.Digest != DigestPartitions(list.ids)`, `false`), // This would notice it too.
 		}, Finder{"balancer", "TestPrune_OverwritesNoPageFromLostEvent"}},
 		{"A requested call of the source is not repeated if it fails", []build.Edit{
 			edit("balancer", "source.go", `if isOwed {`, `if isOwed && result.err == nil {`),
