@@ -9,11 +9,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // Each of two zones has a process, which lists only the devices of its zone. One of them is killed.
 func TestDoctor_ReportsZoneThatHasDied(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits for a lease to expire.
 	t.Parallel()
 	f := newFleet(t, 0)
 

@@ -144,6 +144,7 @@ func TestPartitionPause_AllNamesWhatItOmits(t *testing.T) {
 }
 
 func TestCommands_ReadAllPages(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // Each run of doctor takes 8 s.
 	t.Parallel()
 	s := see(t)
 

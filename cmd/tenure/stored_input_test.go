@@ -17,6 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -74,6 +75,7 @@ func TestCheckpointExport_KeepsFilePrivate(t *testing.T) {
 // No present member lists partition 3, which is reserved, or 4, which is paused. Only the group's list shows that they
 // have not been removed.
 func TestCheckpointDelete_RemovedNeedsWholeList(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // Each run of doctor takes 8 s.
 	t.Parallel()
 
 	s := see(t)
@@ -120,6 +122,7 @@ func TestCheckpointDelete_RemovedNeedsWholeRecordOfAbandoned(t *testing.T) {
 }
 
 func TestDoctor_ShortensAndEscapesAbandonedIDs(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // Its run of doctor takes 8 s.
 	t.Parallel()
 
 	s := see(t)
