@@ -15,11 +15,13 @@ import (
 	"go.etcd.io/etcd/client/v3/namespace"
 	"go.etcd.io/etcd/server/v3/embed"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 )
 
 // Each renewal reads a key. A keeper that may not read it would lose one lease after another, so it does not start.
@@ -238,6 +240,41 @@ func TestAuth_LeaderLossDoesNotReauthenticate(t *testing.T) {
 	require.EqualValues(t, 1, authentications.Load())
 }
 
+// A restored cluster starts with a low Raft index, and holds requests whose token has a higher one. So a token must not
+// outlast an outage, even if the client had no gRPC stream that the outage could have broken.
+func TestAuth_OutageWithoutStreamsExpiresToken(t *testing.T) {
+	t.Parallel()
+
+	lost := etcdtest.Start(t)
+	root := lost.Client(t)
+	for range 50 {
+		_, err := root.Put(testContext(t), testKey, "")
+		require.NoError(t, err)
+	}
+
+	etcdtest.EnableAuth(t, root, testPassword)
+
+	// The client gets a token, but opens no gRPC stream.
+	proxy := faultproxy.New(t, lost.Node(0).Address())
+	client, authentications := newRootClient(t, lost, withDialOptions, func(cfg *clientv3.Config) {
+		cfg.Endpoints = []string{proxy.Addr()}
+	})
+
+	// etcd is lost, and the client fails to reconnect.
+	proxy.Cut()
+	awaitState(t, client, connectivity.TransientFailure)
+
+	// Another cluster takes the address.
+	restored := etcdtest.Start(t)
+	etcdtest.EnableAuth(t, restored.Client(t), testPassword)
+	proxy.SetTarget(restored.Node(0).Address())
+	proxy.Heal(faultproxy.DeliverHeld)
+
+	// The next gRPC stream gets a token from there.
+	startWatch(testContext(t), t, client)
+	require.EqualValues(t, 2, authentications.Load())
+}
+
 // Other requests wait while one of them authenticates. They must not wait for that request's response too, or one lost
 // response would cost the lease.
 func TestAuth_LostResponseBlocksNoOtherRequest(t *testing.T) {
@@ -303,6 +340,16 @@ func newRootClient(
 }
 
 func isAuthentication(call unaryCall) bool { return call.method == pb.Auth_Authenticate_FullMethodName }
+
+// awaitState waits until the client's connection is in a state.
+func awaitState(t *testing.T, client *clientv3.Client, want connectivity.State) {
+	t.Helper()
+
+	conn := client.ActiveConnection()
+	for state := conn.GetState(); state != want; state = conn.GetState() {
+		require.True(t, conn.WaitForStateChange(testContext(t), state), "the connection remains %v", state)
+	}
+}
 
 // startWatch watches testKey, and waits until etcd has confirmed that.
 func startWatch(ctx context.Context, t *testing.T, client *clientv3.Client) clientv3.WatchChan {

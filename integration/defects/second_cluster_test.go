@@ -27,6 +27,9 @@ func secondClusters() []Defect {
 		{"A token is kept although the restored cluster never judges it", []build.Edit{
 			edit(connect, "monitor.go", `if m.conn.settings.User == "" {`, `if true {`),
 		}, Finder{connect, "TestPin_FollowsSuccessorThatHoldsRequestsWithOldToken"}},
+		{"A token outlasts an outage that has broken no gRPC stream", []build.Edit{
+			edit("internal/etcdrpc", "auth.go", `state == connectivity.TransientFailure`, `false`),
+		}, Finder{"lease", "TestAuth_OutageWithoutStreamsExpiresToken"}},
 		{"A restored cluster's token is refused", []build.Edit{
 			edit(connect, "pin.go", `case *pb.AuthenticateResponse:`, `case nil:`),
 		}, Finder{"cmd/tenure", "TestRestore_IsFollowed"}},

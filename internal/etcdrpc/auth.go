@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
 	"github.com/tenure-go/tenure"
@@ -85,7 +86,7 @@ func (l *Interceptor) InterceptRequest(
 	}
 
 	results := l.inFlight.DoChan(user.target+"\x00"+user.name+"\x00"+user.password, func() (any, error) {
-		return l.authenticate(ctx, user, send)
+		return l.authenticate(ctx, conn, user, send)
 	})
 
 	select {
@@ -104,7 +105,8 @@ func (l *Interceptor) InterceptRequest(
 
 // authenticate returns the cached result for user, or gets a new one with send.
 func (l *Interceptor) authenticate(
-	ctx context.Context, user account, send func(context.Context) (*pb.AuthenticateResponse, error),
+	ctx context.Context, conn *grpc.ClientConn, user account,
+	send func(context.Context) (*pb.AuthenticateResponse, error),
 ) (*pb.AuthenticateResponse, error) {
 	if earlier := l.cached(user); earlier != nil {
 		return earlier.response, earlier.err
@@ -125,7 +127,7 @@ func (l *Interceptor) authenticate(
 			continue
 		}
 
-		l.cache(user, response, err)
+		l.cache(conn, user, response, err)
 		return response, err
 	}
 }
@@ -236,7 +238,7 @@ func (l *Interceptor) cached(user account) *authResult {
 }
 
 // cache stores a success or a rejected password. Other errors do not predict the next attempt.
-func (l *Interceptor) cache(user account, response *pb.AuthenticateResponse, err error) {
+func (l *Interceptor) cache(conn *grpc.ClientConn, user account, response *pb.AuthenticateResponse, err error) {
 	if err != nil && !PasswordRefused(err) {
 		return
 	}
@@ -245,4 +247,31 @@ func (l *Interceptor) cache(user account, response *pb.AuthenticateResponse, err
 	defer l.mu.Unlock()
 
 	l.latest = authResult{number: l.latest.number + 1, account: user, at: time.Now(), response: response, err: err}
+	if err == nil {
+		go l.expireInOutage(conn, l.latest.number)
+	}
+}
+
+// expireInOutage expires a token if conn fails to reach any node. It returns then, or when conn is closed or the token
+// is too old for reuse.
+//
+// If etcd is lost while no gRPC stream is open, none breaks. And a restored cluster does not reject the token: it holds
+// requests until its Raft index reaches the one in the token. The client would be stuck for the rest of TokenReuse.
+//
+// A closed connection alone is no outage, because a client that refuses a cluster closes each one.
+func (l *Interceptor) expireInOutage(conn *grpc.ClientConn, number int) {
+	ctx, cancel := context.WithTimeout(context.Background(), TokenReuse)
+	defer cancel()
+
+	for {
+		state := conn.GetState()
+		if state == connectivity.TransientFailure {
+			l.expire(number)
+			return
+		}
+
+		if state == connectivity.Shutdown || !conn.WaitForStateChange(ctx, state) {
+			return
+		}
+	}
 }
