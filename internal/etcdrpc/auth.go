@@ -256,7 +256,7 @@ func (l *Interceptor) cache(conn *grpc.ClientConn, user account, response *pb.Au
 // is too old for reuse.
 //
 // If etcd is lost while no gRPC stream is open, none breaks. And a restored cluster does not reject the token: it holds
-// requests until its Raft index reaches the one in the token. The client would be stuck for the rest of TokenReuse.
+// requests until its Raft index reaches the one in the token. New gRPC streams would get that token from the cache.
 //
 // A closed connection alone is no outage, because a client that refuses a cluster closes each one.
 func (l *Interceptor) expireInOutage(conn *grpc.ClientConn, number int) {
