@@ -63,7 +63,7 @@ type eventLog struct {
 	movedAt int64 // the revision at which an owner has last changed what the checkpoint covers
 
 	// When these have last happened, or 0.
-	succeededAt, askedAt, restoredAt, truncatedAt, pausedAt time.Duration
+	succeededAt, storedAt, askedAt, restoredAt, truncatedAt, pausedAt time.Duration
 
 	wasDisordered, mayReportExpiry bool
 
@@ -705,6 +705,7 @@ func (l *eventLog) setCheckpoint(value string) {
 func (l *eventLog) checkpointChanged(value string) {
 	before, covered := l.checkpoint, filter(l.events, l.covers)
 	l.setCheckpoint(value)
+	l.storedAt = l.world().now()
 
 	writer, revision, _ := strings.Cut(l.checkpoint.OwnerID, "@")
 	if readAt, err := strconv.ParseInt(revision, 10, 64); err == nil {

@@ -59,7 +59,8 @@ func (c *toEnd) reachedEndsReturn() {
 func (c *toEnd) truncatedEndsPause(truncated []*partition, began time.Duration) {
 	for _, p := range truncated {
 		if _, wasTold := c.ends[p.id]; wasTold && p.group.w.reachesEtcd(began) && !c.m.process.isDead() {
-			p.expectf(!p.lacksPause() || p.log.pausedAt >= began, "%v has not paused it", c.m)
+			isPaused := !p.lacksPause() || p.log.pausedAt >= began
+			p.expectf(isPaused || p.group.w.excuses(limitMovedOn, p.log.storedAt > began), "%v has not paused it", c.m)
 		}
 	}
 }
