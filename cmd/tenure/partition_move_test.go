@@ -70,6 +70,31 @@ func TestPartitionReleaseAndPin_SucceedWhenPartIsDone(t *testing.T) {
 	require.NoError(t, pin.ended())
 }
 
+// Until the planner notices that a part has ended, the member that it was moving to can claim it. That member releases
+// it again, so the command must not report a move.
+func TestPartitionRelease_ReportsEndOfPartThatIsClaimedAgain(t *testing.T) {
+	t.Parallel()
+
+	for outcome, control := range map[string]string{"finished": `{}`, "failed": `{"failed":true}`} {
+		t.Run(outcome, func(t *testing.T) {
+			t.Parallel()
+			s := see(t)
+			f := &fleet{t: t, endpoints: s.endpoints}
+
+			// The command waits for pod-2.
+			release := f.startOperator("partition release orders/billing 0")
+			release.logged("releasing: waiting for 1 partition", 1)
+
+			// The part ends there, and pod-10 claims it.
+			s.put(billingKeys+"control/finished/0", control)
+			s.put(billingKeys+"ownership/0", `{"owner_id":"pod-10"}`)
+
+			require.Equal(t, "partition 0: pod-2 -> "+outcome+"\n", release.remainingOutput())
+			require.NoError(t, release.ended())
+		})
+	}
+}
+
 func TestPartitionRelease_FailsWhilePartitionLacksOwner(t *testing.T) {
 	t.Parallel()
 	s := see(t)
