@@ -138,6 +138,15 @@ func TestPartitionPin_FailsEarlyIfOnlyOperatorCanHelp(t *testing.T) {
 	require.Equal(t, "partition 4 was asked to move to pod-2\n", r.stdout)
 }
 
+// A part has failed while it was moving, and pod-2 has claimed it before the planner noticed. It will not run there.
+func TestPartitionPin_FailsForFailedPartThatIsClaimedAgain(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(billingKeys+"control/finished/0", `{"failed":true}`)
+
+	s.operate("partition pin orders/billing 0 --to pod-2").require(t, exitFailure, "partition 0 has failed permanently")
+}
+
 func TestPartitionPause_FailsWhileHandlerMayRun(t *testing.T) {
 	t.Parallel()
 	s := see(t)
