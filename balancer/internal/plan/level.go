@@ -95,10 +95,11 @@ func (a *assignment) level(movable []bool) {
 		}
 	}
 
-	l.findShare()
-
 	// Each move lowers the higher load of two members, so this terminates.
 	for moves := true; moves; {
+		// The share rises when a cordoned member loses its last partition. If we kept the old share, the next plan would
+		// move partitions again.
+		l.findShare()
 		moves = l.relieve() || l.fill()
 	}
 }
@@ -151,6 +152,7 @@ func (l *leveler) reorder(m int32) {
 // findShare computes the share, and the highest weight.
 func (l *leveler) findShare() {
 	var weight, sum float64
+	l.heaviest = 0
 	for _, m := range l.order {
 		if s := &l.seats[m]; s.takes() || s.bound > 0 {
 			weight += float64(s.weight)

@@ -78,3 +78,20 @@ func TestSteady(t *testing.T) {
 	require.Equal(t, uneven, consider(uneven))
 	require.Nil(t, consider(uneven), "the time starts again")
 }
+
+func TestAssign_IsStableOnceCordonedMemberIsEmpty(t *testing.T) {
+	t.Parallel()
+
+	// The cordoned member loses the only busy partition, and then no longer counts for the share.
+	in := uniform(7, 6)
+	in.Members[0].Cordoned = true
+	in.Members[3].Weight = 3
+	in.Members[4].Weight = 3
+	in.Members[5].Weight = 4
+	in.Load = []int64{0, 0, 0, 1020, 0, 0, 0}
+	in.Owner = []int32{1, 2, 3, 0, 4, 3, 5}
+
+	in.Owner = Assign(in)
+	require.Zero(t, counts(in, in.Owner)[0])
+	require.Equal(t, in.Owner, Assign(in))
+}
