@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 )
@@ -241,6 +242,8 @@ func TestAbandoned_BeyondRoomOfMemberRecord(t *testing.T) {
 
 // Each of five zones has a member, which lists the devices of its zone.
 func TestAbandoned_ByZonesThatDie(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes a second of CPU time.
+
 	simulate(t, 0, func(t *testing.T, f *fleet) {
 		logged, logs := captureLog(zap.WarnLevel)
 		zones := make(map[string]*testMember)
@@ -341,6 +344,7 @@ func replacingSource(n int, interval time.Duration) Source {
 
 // Each restart of the only replica abandons the rooms that have closed since its last call of the source.
 func TestAbandoned_ByRestartsDoNotAddUp(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 
 	for _, interval := range []time.Duration{5 * time.Second, time.Second} {

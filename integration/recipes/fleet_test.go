@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package recipes_test has the code of docs/go/tenants.md, and checks what that page and others say about it.
 package recipes_test
 

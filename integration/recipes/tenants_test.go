@@ -1,3 +1,5 @@
+//go:build integration
+
 package recipes_test
 
 import (
