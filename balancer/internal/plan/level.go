@@ -118,8 +118,9 @@ func (l *leveler) move(p, from, to int32) {
 	l.own[from] = slices.Delete(l.own[from], i, i+1)
 	l.seats[from].bound--
 	l.sums[from] -= l.loads[p]
-	l.give(p, to)
 	l.reorder(from)
+
+	l.give(p, to)
 	l.reorder(to)
 }
 
@@ -141,7 +142,7 @@ func (l *leveler) busier(p, q int32) int {
 	return cmp.Or(cmp.Compare(l.loads[q], l.loads[p]), cmp.Compare(p, q))
 }
 
-// reorder restores the order of members after a member's load has changed.
+// reorder restores the order of members after a member's load has changed. All other members must be in order.
 func (l *leveler) reorder(m int32) {
 	i := slices.Index(l.order, m)
 	others := slices.Delete(l.order, i, i+1)

@@ -95,3 +95,23 @@ func TestAssign_IsStableOnceCordonedMemberIsEmpty(t *testing.T) {
 	require.Zero(t, counts(in, in.Owner)[0])
 	require.Equal(t, in.Owner, Assign(in))
 }
+
+// Only the first members in the order are considered as partners. If one is out of place, only the next plan finds it.
+func TestLeveler_MoveKeepsMembersInOrder(t *testing.T) {
+	t.Parallel()
+
+	l := leveler{
+		assignment: newAssignment(uniform(4, 4)),
+		loads:      []int64{10, 20, 40, 60},
+		sums:       make([]int64, 4),
+		own:        make([][]int32, 4),
+		order:      []int32{0, 1, 2, 3},
+	}
+	for p, m := range []int32{1, 2, 3, 3} {
+		l.give(int32(p), m)
+	}
+
+	// The members' loads change from 0, 10, 20 and 100 to 0, 70, 20 and 40.
+	l.move(3, 3, 1)
+	require.Equal(t, []int32{0, 2, 3, 1}, l.order)
+}
