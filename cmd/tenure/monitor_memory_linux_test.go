@@ -66,30 +66,18 @@ func TestMonitor_StaysWithinChartsMemoryForLargestJob(t *testing.T) {
 
 	require.NoError(t, requests.Wait())
 
-	// The peak includes pages of the executable. At a container's limit, the kernel evicts those and kills no process.
-	peak := memoryMiB(t, monitor.Process.Pid, "VmHWM")
-	evictable := memoryMiB(t, monitor.Process.Pid, "RssFile")
-	t.Logf("the peak was %d MiB, of which %d are evictable", peak, evictable)
-	require.Less(t, peak-evictable, 256)
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", monitor.Process.Pid))
+	require.NoError(t, err)
+	peak, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
+	require.NoError(t, err)
+	t.Logf("the peak was %d MiB", peak>>10)
+	require.Less(t, peak>>10, 256)
 
 	// The page counts all parts, says that it omits most, and shows the failed one.
 	page := pages[0]
 	require.Equal(t, jobCounts{Partitions: 100_000, Finished: 90_000, Failed: 1, Unowned: 9_999}, page.Group)
 	require.Equal(t, "this page shows 2,001 of 100,000 partitions, failing ones first", page.Findings[0].What)
 	require.Contains(t, page.Partitions, jobRow{Partition: "99999", State: "FAILED"})
-}
-
-// memoryMiB returns a field of a process's status in procfs.
-func memoryMiB(t *testing.T, pid int, field string) int {
-	t.Helper()
-
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	require.NoError(t, err)
-
-	kib, err := strconv.Atoi(string(regexp.MustCompile(field + `:\s*(\d+)`).FindSubmatch(status)[1]))
-	require.NoError(t, err)
-
-	return kib >> 10
 }
 
 // jobPage is a part of what the monitor serves for a job's page.
