@@ -2,8 +2,10 @@ package admin
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
@@ -88,11 +90,10 @@ func Recall(ctx context.Context, s *groups.Store, age time.Duration, all ...*gro
 
 // Recall is [Recall] for the groups of a mirror, which would otherwise know their Past only after [QuietAfter].
 func (m *Mirror) Recall(ctx context.Context, s *groups.Store) {
-	// The mirror's snapshots are shared, and must not be modified.
 	m.mu.Lock()
 	all := make([]*groups.Snapshot, 0, len(m.all))
 	for _, r := range m.all {
-		all = append(all, new(*r.snapshot()))
+		all = append(all, r.ownedSnapshot())
 	}
 
 	m.mu.Unlock()
@@ -108,4 +109,25 @@ func (m *Mirror) Recall(ctx context.Context, s *groups.Store) {
 			r.view = nil
 		}
 	}
+}
+
+// ownedSnapshot returns a snapshot with only the ownerships and their checkpoints, which is all that [Recall] reads.
+// Full snapshots of all groups at once would set the monitor's peak memory.
+func (r *records) ownedSnapshot() *groups.Snapshot {
+	var owned []*mvccpb.KeyValue
+	for key, kv := range r.all {
+		_, kind, id, _ := r.keys.Parse(key)
+		if kind != record.KindOwnership {
+			continue
+		}
+
+		if checkpoint := r.all[r.keys.Key(r.group, record.KindCheckpoint, id)]; checkpoint != nil {
+			owned = append(owned, kv, checkpoint)
+		}
+	}
+
+	s := groups.NewSnapshot(r.group, r.revision)
+	s.Add(r.keys, slices.Values(owned))
+
+	return s
 }
