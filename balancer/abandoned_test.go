@@ -345,7 +345,7 @@ func replacingSource(n int, interval time.Duration) Source {
 // Each restart of the only replica abandons the rooms that have closed since its last call of the source.
 func TestAbandoned_ByRestartsDoNotAddUp(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for _, interval := range []time.Duration{5 * time.Second, time.Second} {
 		inBubble(t, 0, func(t *testing.T, f *fleet) {
@@ -371,7 +371,7 @@ func TestAbandoned_ByRestartsDoNotAddUp(t *testing.T) {
 
 // One zone dies, while the tenants of the other keep changing. That must neither hide the loss nor end its warning.
 func TestAbandoned_AreNotExcusedOnceTheyAreMany(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for _, c := range []struct {
 		lost, others  int

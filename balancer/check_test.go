@@ -139,7 +139,7 @@ func TestCheck_ErrorIsOnlyInMemberRecord(t *testing.T) {
 
 // A member states its health even if its record cannot hold the check's error as it is.
 func TestCheck_AcceptsAnyErrorText(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	for name, text := range oddErrorTexts() {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 1, func(t *testing.T, f *fleet) {
@@ -155,7 +155,7 @@ func TestCheck_AcceptsAnyErrorText(t *testing.T) {
 
 // A check that panics, exits its goroutine or overruns its timeout has failed, and harms nothing else.
 func TestCheck_MisbehaviorOnlyFailsTheCheck(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	for name, test := range map[string]struct {
 		misbehave func(callCtx, testCtx context.Context)
 		wantError string
@@ -222,7 +222,7 @@ func TestCheck_NeverRunsConcurrently(t *testing.T) {
 
 // Run does not wait for a check, which may never return.
 func TestCheck_HungCallDoesNotDelayShutdown(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	for name, hungCall := range map[string]int64{"before the join": 1, "later": 2} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 1, func(t *testing.T, f *fleet) {
@@ -268,7 +268,7 @@ func TestCheck_HealthSurvivesLostLease(t *testing.T) {
 // Checks do not wait for the write of their result. Otherwise a member would come back from an outage of etcd with the
 // health that it had at the beginning.
 func TestCheck_ContinuesWithoutEtcd(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	for name, disconnect := range etcdsim.Outages() {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 1, func(t *testing.T, f *fleet) {

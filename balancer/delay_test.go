@@ -166,7 +166,7 @@ func TestLose_EndsRestartDelayButKeepsBackoff(t *testing.T) {
 
 // An operator who has removed the cause of the failures must not have to wait for the backoff.
 func TestBackoff_EndsWhenOperatorIntervenes(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	for name, intervene := range map[string]func(*fleet){
 		"reset":            (*fleet).resetToEvent3,
 		"retry":            (*fleet).retryPartition0,

@@ -244,7 +244,7 @@ func TestDirectory_CloseEndsWaitingCalls(t *testing.T) {
 
 // Close takes less than a second, even if a request to etcd gets no response.
 func TestDirectory_CloseDoesNotWaitForEtcd(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	for name, disconnect := range etcdsim.Outages() {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 1, func(t *testing.T, f *fleet) {

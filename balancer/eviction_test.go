@@ -42,7 +42,7 @@ func (f *fleet) startSlowlyDraining(count int, change ...func(*Options)) ([]*tes
 
 // If a member's replacement joins while that member still drains, only its partitions move.
 func TestEviction_StopsNoOtherPartition(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for _, size := range []struct{ members, partitions int }{{2, 8}, {4, 16}, {4, 18}, {5, 7}} {
 		for evicted := range size.members {
@@ -67,7 +67,7 @@ func TestEviction_StopsNoOtherPartition(t *testing.T) {
 
 // Without a replacement, the two remaining members would be best off if one of their own partitions moved too.
 func TestEviction_StopsNoOtherPartitionByLoad(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	byLoad := []func(*Options){withConstantLag(1), func(o *Options) { o.BalanceBy = ByLoad }}
 
 	for evicted := range 3 {
@@ -94,7 +94,7 @@ func TestEviction_StopsNoOtherPartitionByLoad(t *testing.T) {
 
 // Kubernetes does not wait for a terminating pod, so the steps of a rollout overlap. Decision 122 quotes this test.
 func TestRollout_WithSlowDrains(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 	const members, partitions = 8, 32
 	const step = 3 * time.Second
 

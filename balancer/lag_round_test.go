@@ -18,7 +18,7 @@ import (
 )
 
 func TestLagRound_DeadBrokerHidesNoOtherLag(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for name, hang := range map[string]func(context.Context){
 		"respects its context": func(ctx context.Context) { <-ctx.Done() },
@@ -96,7 +96,7 @@ func TestLagRound_FindsFewPartitionsThatAnswer(t *testing.T) {
 
 // Lag counts rows, on connections that the handlers need too. The database becomes slow, or stops answering.
 func TestLagRound_SlowSourceGetsNoMoreCalls(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for _, slow := range []time.Duration{3 * time.Second, 12 * time.Second, 25 * time.Second, time.Hour} {
 		t.Run(fmt.Sprint(slow), func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 // A member is stopped just as etcd becomes slow. It gives up on its releases, whose late results then fill the inbox.
 // Its planner has to stop nevertheless.
 func TestLeave_EndsDespiteLateResults(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	storesLastPosition := func(ctx context.Context, p *Partition) error {
 		<-ctx.Done()

@@ -76,7 +76,7 @@ func TestLists_ShortOneLeavesOthersEven(t *testing.T) {
 }
 
 func TestLists_ReplacementRestartsNoOtherPartition(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	// The members get the new list together, or one after the other.
 	for _, apart := range []time.Duration{0, 4 * time.Second} {

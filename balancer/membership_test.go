@@ -165,7 +165,7 @@ func TestJoin_DefaultOwnerIDReadsNoOtherMembers(t *testing.T) {
 	// Other tests in this process choose their owner IDs.
 	const isAlone = "TENURE_TEST_ALONE"
 	if os.Getenv(isAlone) == "" {
-		t.Parallel()
+		parallelUnlessRealEtcd(t)
 		alone := testkit.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 		alone.Env = append(os.Environ(), isAlone+"=1")
 		output, err := alone.CombinedOutput()

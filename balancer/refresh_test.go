@@ -200,7 +200,7 @@ func TestSource_DisjointListsNeedNoFurtherCalls(t *testing.T) {
 
 // The call that a program has requested fails, or may not be made yet. It must not wait for the next interval.
 func TestRefresh_IsRepeatedUntilItSucceeds(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for _, fault := range []error{errBroken, tenure.RetryAfter(3*time.Second, errBroken)} {
 		inBubble(t, 1, func(t *testing.T, f *fleet) {

@@ -60,7 +60,7 @@ func (f *fleet) restoreAsDocumented(restore func()) {
 
 // The backup lacks the lease of b, and assigns its partitions to a. Without the wait, b would still trust that lease.
 func TestRestore_MakesNoSecondOwner(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for offset := time.Duration(0); offset < 12*time.Second; offset += 2 * time.Second {
 		inBubble(t, 4, func(t *testing.T, f *fleet) {

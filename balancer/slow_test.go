@@ -97,7 +97,7 @@ func TestHandler_IsSlowIfItIgnoresContext(t *testing.T) {
 
 // A callback that never returns is not called again, and does not keep Run from returning.
 func TestRun_DoesNotWaitForHungCallbacks(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for name, makeItHang := range map[string]func(*programCallbacks, func()){
 		"the first call of the source": func(c *programCallbacks, hang func()) { c.onEachListing = hang },

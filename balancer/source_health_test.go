@@ -49,7 +49,7 @@ func TestSource_MayTakeLongerThanItsInterval(t *testing.T) {
 }
 
 func TestSource_HasTimeLimitAfterFirstCall(t *testing.T) {
-	t.Parallel()
+	parallelUnlessRealEtcd(t)
 
 	for interval, want := range map[time.Duration]time.Duration{time.Second: time.Minute, time.Hour: time.Hour} {
 		inBubble(t, 1, func(t *testing.T, f *fleet) {
