@@ -66,10 +66,13 @@ func TestMirrorRecall_FindsOldRevisionInOwnersCheckpoints(t *testing.T) {
 func TestOwnedSnapshot_OmitsUnownedPartitions(t *testing.T) {
 	t.Parallel()
 	r, put := largeGroup(t, groups.Job)
+
+	// One part is done, one is running, and one has no checkpoint yet.
 	put("checkpoint/00001", `{"sequence_number":5,"finished":true}`)
 	put("control/finished/00001", `{}`)
 	put("checkpoint/00002", `{"sequence_number":3,"owner_id":"alice"}`)
 	put("ownership/00002", `{"owner_id":"alice"}`)
+	put("ownership/00003", `{"owner_id":"alice"}`)
 
 	s := r.ownedSnapshot()
 	require.Equal(t, []string{"00002"}, slices.Collect(maps.Keys(s.Checkpoints)))
