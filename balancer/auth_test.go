@@ -1,21 +1,22 @@
 package balancer_test
 
 import (
-	"bufio"
 	"context"
-	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -70,14 +71,14 @@ func TestAuth_MembersSurviveTokenInvalidation(t *testing.T) {
 	// All members start concurrently, and get a partition each.
 	group := startPasswordGroup(t, etcd.Endpoints(), members)
 	group.awaitBalanced()
-	require.LessOrEqual(t, countAuthentications(t, etcd.Endpoints()[0]), 2*members)
+	group.requirePasswordsSent(members, 2*members)
 	starts := group.countStarts()
 
 	// etcd restarts. Every handler can still write a checkpoint, and none has been restarted.
 	etcd.Restart(0)
 	require.NoError(t, group.checkpointAll())
 	require.Equal(t, starts, group.countStarts(), "a member has lost its partition")
-	require.LessOrEqual(t, countAuthentications(t, etcd.Endpoints()[0]), members)
+	group.requirePasswordsSent(members, members)
 
 	require.NoError(t, group.leave())
 }
@@ -91,6 +92,7 @@ type passwordGroup struct {
 	partitions []string
 	stop       context.CancelFunc
 	running    errgroup.Group
+	passwords  passwordCounter
 
 	balanced   chan struct{} // receives when each member has a partition
 	checkpoint chan struct{} // closed when the handlers should write a checkpoint
@@ -125,7 +127,7 @@ func startPasswordGroup(t *testing.T, endpoints []string, members int) *password
 func (g *passwordGroup) runMember(ctx context.Context, member int, endpoints []string) error {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, Username: "root", Password: "secret", DialTimeout: authTimeout,
-		DialOptions: lease.DialOptions(), Logger: zap.NewNop(),
+		DialOptions: append(lease.DialOptions(), grpc.WithStatsHandler(&g.passwords)), Logger: zap.NewNop(),
 	})
 	if err != nil {
 		return err
@@ -203,31 +205,42 @@ func (g *passwordGroup) checkpointAll() error {
 	return nil
 }
 
+// requirePasswordsSent checks how often the members have sent their password since the previous call.
+func (g *passwordGroup) requirePasswordsSent(atLeast, atMost int) {
+	g.t.Helper()
+
+	sent := int(g.passwords.sent.Swap(0))
+	require.GreaterOrEqual(g.t, sent, atLeast)
+	require.LessOrEqual(g.t, sent, atMost)
+}
+
 // leave stops all members, and returns the first error of Run.
 func (g *passwordGroup) leave() error {
 	g.stop()
 	return g.running.Wait()
 }
 
-// countAuthentications returns how many Authenticate calls etcd has received since it was started.
-func countAuthentications(t *testing.T, endpoint string) int {
-	t.Helper()
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, endpoint+"/metrics", nil)
-	require.NoError(t, err)
-	response, err := http.DefaultClient.Do(request)
-	require.NoError(t, err)
-	defer func() { _ = response.Body.Close() }()
+// passwordCounter counts the passwords that clients have written to their connections.
+//
+// etcd's own count of authentications would not do. On a busy machine, an authentication can take over a second. Its
+// client then probes the nodes with authentications of no user, which cost no password check (decision 128).
+type passwordCounter struct {
+	sent atomic.Int64
+}
 
-	const counter = `grpc_server_started_total{grpc_method="Authenticate",`
-	for lines := bufio.NewScanner(response.Body); lines.Scan(); {
-		if line := lines.Text(); strings.HasPrefix(line, counter) {
-			n, err := strconv.Atoi(line[strings.LastIndex(line, " ")+1:])
-			require.NoError(t, err)
-			t.Logf("%d authentications", n)
-			return n
-		}
+func (c *passwordCounter) HandleRPC(_ context.Context, event stats.RPCStats) {
+	message, isSent := event.(*stats.OutPayload)
+	if !isSent {
+		return
 	}
 
-	t.Fatal("etcd does not count authentications")
-	return 0
+	if request, ok := message.Payload.(*pb.AuthenticateRequest); ok && request.GetPassword() != "" {
+		c.sent.Add(1)
+	}
 }
+
+func (*passwordCounter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
+func (*passwordCounter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context {
+	return ctx
+}
+func (*passwordCounter) HandleConn(context.Context, stats.ConnStats) {}
