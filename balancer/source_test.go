@@ -258,6 +258,8 @@ func TestSource_DropsLastPartition(t *testing.T) {
 // A failing source may return empty lists too. They drain nothing, as long as errors come between them.
 func TestSource_FailuresDrainNoPartition(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
+		f.useLongTTLInRealTime()
+
 		// After its first call, the source alternates between empty lists and errors.
 		called := make(chan struct{})
 		var calls atomic.Int64
