@@ -76,8 +76,10 @@ func TestDrain_StopsQueuedWorker(t *testing.T) {
 
 // While the guard starts one worker, the new process has copies of the descriptors of all that are queued. If one of
 // those is canceled just then, the copy must not be reported as its daemon.
+//
+// The test runs alone. Other tests start guards from this process, and each of those also has copies until its program
+// is loaded.
 func TestDrain_DuringStartsLogsNoWarning(t *testing.T) {
-	t.Parallel()
 	core, warnings := observer.New(zap.WarnLevel)
 	s := newSupervisor(t, func(o *Options) { o.Log = zap.New(core) }, "/bin/sh", "-c", ":")
 
