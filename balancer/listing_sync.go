@@ -140,7 +140,7 @@ func (l *listing) startSync(ctx context.Context, member *membership, compared co
 
 // synced handles the result of sync.
 func (l *listing) synced(result syncResult, err error) {
-	if errors.Is(err, groups.ErrTooManyPartitions) || errors.Is(err, groups.ErrOwnerInUse) {
+	if errors.Is(err, groups.ErrTooManyPartitions) || errors.Is(err, groups.ErrOwnerInUse) || groups.IsRefusal(err) {
 		l.loop.fail(err)
 	}
 
@@ -181,7 +181,7 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 	result := syncResult{compared: in.compared, stated: in.stated, dropped: in.dropped}
 
 	listed, err := l.group.ReadExpecting(ctx, in.known, in.compared.own)
-	if errors.Is(err, tenure.ErrCorruptRecord) {
+	if isDamaged(err) {
 		// A retry would not help. The group continues with the list that the planner knows.
 		result.coveredBy = in.compared.job
 		return result, nil
@@ -218,6 +218,12 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 	}
 
 	return result, l.add(ctx, listed, more, in)
+}
+
+// isDamaged reports whether an error means that the group's list is corrupt. The group can then continue without it.
+// But if a later version keeps the list, its planner would assign us partitions without knowing which we lack.
+func isDamaged(err error) bool {
+	return errors.Is(err, tenure.ErrCorruptRecord) && !errors.Is(err, tenure.ErrLaterFormat)
 }
 
 // lacking returns the partitions of the group's list that the member cannot handle.

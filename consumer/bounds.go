@@ -37,7 +37,7 @@ type Bounds struct {
 	Earliest, Latest tenure.Position
 
 	// NeverTruncated states that the service never reuses a sequence number within a generation. Event Hubs does not,
-	// except perhaps after a forced failover.
+	// except after a forced failover, which its reader reports.
 	//
 	// A checkpoint after Latest then pauses nothing. If it has no generation, it must belong to an earlier one. Set
 	// Generation too, or a ledger takes the events of a recreated partition for those that it has applied.

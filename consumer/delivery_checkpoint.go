@@ -145,7 +145,8 @@ func (d *delivery[T]) current() driver.Progress {
 	}
 
 	state := tenure.CheckpointState{
-		Ahead: list, Retries: d.schedule.Retries(), Skips: d.skipsUpTo(at.SequenceNumber()), Blocked: d.readiness.isBlocked,
+		Ahead: list, Retries: d.schedule.Retries(), Blocked: d.readiness.isBlocked,
+		Skips: d.skipsUpTo(at.SequenceNumber()), SkipLimit: d.failures.skipLimit,
 	}
 
 	return driver.Progress{Position: at, State: state}

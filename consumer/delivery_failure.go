@@ -41,9 +41,22 @@ type failureState struct {
 	skipsInARow int  // since the last success, including those of earlier owners; see also [delivery.skipsUpTo]
 	isReported  bool // the member was told of a failure or a slow call, which any success may end
 
+	// An operator has allowed skipLimit skips in a row, until an event succeeds. A [Loop] that starts from a snapshot
+	// first repeats the events up to skipLimitAfter, whose success says nothing about the series.
+	skipLimit      int
+	skipLimitAfter int64
+
 	crowdedSince time.Time // see [delivery.describeSkew]
 
 	reading driver.FailureReport // of the stream, see [readRetries]
+}
+
+// loadSkipLimit continues the allowance that the checkpoint has. An operator has not meant it for a recreated stream.
+func (d *delivery[T]) loadSkipLimit() {
+	if stored := d.progress.stored; !areOtherGenerations(stored.Generation(), d.start.Generation()) {
+		d.failures.skipLimit = max(stored.State.SkipLimit, 0)
+		d.failures.skipLimitAfter = stored.SequenceNumber()
+	}
 }
 
 // callFailed completes a failed call: its events are split, retried later, or skipped. It returns an error if the
@@ -122,9 +135,12 @@ func (d *delivery[T]) prepareOperator() {
 	}
 }
 
-// excuse makes the error of a call transient once [Partition.FailConsumer] was called. Otherwise a process that is
-// restarted, and fails again each time, would use up the attempts of one good event after another.
+// excuse makes an error transient if the process is to blame: an unmarked error while the member is unhealthy, and any
+// error once [Partition.FailConsumer] was called. Otherwise a broken process would use up the attempts of one good
+// event after another.
 func (d *delivery[T]) excuse(err error) error {
+	err = d.run.Excuse(err)
+
 	// An error that is already transient is not wrapped again, because that would hide its delay.
 	if class, _ := retry.ClassOf(err); class == retry.Transient || d.consumer.failed.Err() == nil {
 		return err
@@ -218,6 +234,7 @@ func (d *delivery[T]) skipsBefore(at tenure.Position) int {
 func (d *delivery[T]) permitSkip(event Event[T], cause error) (skips int, rejection error) {
 	d.mu.Lock()
 	skips = d.skipsBefore(event.Position)
+	limit := max(d.options.MaxConsecutiveSkips, d.failures.skipLimit)
 	d.mu.Unlock()
 
 	onSkip := d.ownership.handler.onSkip
@@ -225,8 +242,8 @@ func (d *delivery[T]) permitSkip(event Event[T], cause error) (skips int, reject
 	case d.consumer.failed.Err() != nil:
 		// [delivery.excuse] misses a call that failed before FailConsumer was called, and has waited for another skip.
 		return 0, errors.New("the consumer has failed")
-	case skips >= d.options.MaxConsecutiveSkips:
-		return 0, fmt.Errorf("reached Options.MaxConsecutiveSkips (%d)", skips)
+	case skips >= limit:
+		return 0, fmt.Errorf("reached Options.MaxConsecutiveSkips after %d skips, %s", skips, groups.SkipLimitRemedy)
 	case d.owned.Err() != nil:
 		// The lease may have expired during the wait for other skips, and OnSkip must not start after that.
 		return 0, context.Cause(d.owned)
@@ -247,7 +264,7 @@ func (d *delivery[T]) permitSkip(event Event[T], cause error) (skips int, reject
 
 // storeSkip writes a checkpoint that covers a skipped event, and the event's record in the same transaction.
 func (d *delivery[T]) storeSkip(at tenure.Position, cause error, inARow int, cover func()) error {
-	putRecord := d.run.Records.PutSkipped(groups.SkippedEvent{
+	ops := d.recordSkip(groups.SkippedEvent{
 		Group:          d.partition.Group,
 		PartitionID:    d.partition.ID,
 		SequenceNumber: at.SequenceNumber(),
@@ -274,7 +291,7 @@ func (d *delivery[T]) storeSkip(at tenure.Position, cause error, inARow int, cov
 		d.readiness.quietAt = time.Now().Add(quietAfterFailure)
 	}
 
-	return d.checkpoint(prepare, putRecord)
+	return d.checkpoint(prepare, ops...)
 }
 
 // positionField identifies an event in the log.

@@ -36,6 +36,8 @@ func (d *delivery[T]) loadSkipped() {
 		return
 	}
 
+	d.saved = savedAmong(records)
+
 	// An event has two records if it was skipped both before and after its stream began to state a generation.
 	d.skipped = make(map[int64][]groups.SkippedEvent)
 	for _, event := range records {
@@ -128,6 +130,7 @@ func (d *delivery[T]) deleteSkipped(records []groups.SkippedEvent, prepare func(
 	deletions := make([]clientv3.Op, len(records))
 	for i, record := range records {
 		deletions[i] = d.run.Records.DeleteSkipped(record)
+		d.dropSaved(record)
 	}
 
 	// If the deletions do not fit in one transaction, the first ones go with checkpoints that do not cover the call yet.

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/retry"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 const (
@@ -48,7 +49,8 @@ const (
 // Its own are:
 //
 //   - [tenure.ErrInvalidArgument] for a stream without [Source].Bounds, a handler from package exactlyonce, and a
-//     partition without a checkpoint that starts at a time in the future.
+//     partition without a checkpoint that starts at a time in the future. For an invalid partition ID, it is returned
+//     after the other partitions have reached their ends.
 //   - The stream's error if it cannot list the partitions or their bounds at the call. It is retried if it is
 //     [tenure.Transient] or a [tenure.RetryAfter], as those of an event hub are during an outage.
 //   - A [TruncatedError] if a checkpoint is beyond its partition's last event. It pauses that partition, and returns
@@ -112,7 +114,7 @@ func (c *Consumer) RunToEnd(ctx context.Context) error {
 		source:      &c.source,
 		records:     records,
 		lastRead:    &c.lastRead,
-		log:         c.options.Logger.With(zap.Stringer("group", c.source.Group)),
+		log:         records.Session.Log.With(zap.Stringer("group", c.source.Group)),
 		onRemaining: c.options.Driver.OnRemaining,
 	}
 	if err := end.find(ctx); err != nil {
@@ -120,10 +122,10 @@ func (c *Consumer) RunToEnd(ctx context.Context) error {
 	}
 
 	if end.isReached() || end.truncated != nil {
-		return end.truncated
+		return end.withInvalid(end.truncated)
 	}
 
-	return c.runUntil(ctx, end)
+	return end.withInvalid(c.runUntil(ctx, end))
 }
 
 // runUntil runs the consumer, and stops it when the end is reached or can no longer be.
@@ -181,6 +183,16 @@ type streamEnd struct {
 	example    string   // where the first of those is
 	unowned    []string // those of them that have had no owner for unownedAfter
 	truncated  error    // a [TruncatedError] if all of them are paused because of one
+	invalid    error    // for the first ID that was skipped
+}
+
+// withInvalid adds the error for an invalid ID to the result of a run, because that partition was not read.
+func (e *streamEnd) withInvalid(result error) error {
+	if e.invalid == nil {
+		return result
+	}
+
+	return errors.Join(result, fmt.Errorf("a partition was not read: %w", e.invalid))
 }
 
 // partitionEnd is the same for one partition.
@@ -212,6 +224,9 @@ func (e *streamEnd) find(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the partitions: %w", err)
 	}
+
+	// No member runs a partition with an invalid ID, so we would wait for it forever.
+	ids, e.invalid = validate.IDs(ids)
 
 	// The checkpoint of a truncated partition is beyond its end, and would count as caught up. It is read before the
 	// bounds, because another member may pass those at any time.
@@ -276,6 +291,11 @@ func (e *streamEnd) ask(ctx context.Context, request func() error) error {
 // read returns the checkpoints and owners at one revision. A corrupt checkpoint proves nothing, and is omitted.
 func (e *streamEnd) read(ctx context.Context) (*groups.Snapshot, error) {
 	stored, err := e.records.ReadProgress(ctx, e.source.Group)
+	if err == nil {
+		// This version could never tell that such a partition has reached its end.
+		err = stored.FindLaterFormat()
+	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the checkpoints: %w", err)
 	}
@@ -293,9 +313,12 @@ func (e *streamEnd) await(ctx context.Context) error {
 	interval := max(endInterval, time.Duration(len(e.partitions))*endIntervalPerPartition)
 
 	for !e.isReached() && retry.Sleep(ctx, interval) == nil {
-		// The member reports problems with etcd.
 		stored, err := e.read(ctx)
-		if err != nil {
+		switch {
+		case errors.Is(err, tenure.ErrLaterFormat):
+			return err
+		case err != nil:
+			// The member reports problems with etcd.
 			continue
 		}
 

@@ -69,7 +69,8 @@ func (e *streamEnd) boundsCovering(ctx context.Context, stored *groups.Snapshot,
 	if isBeyond() {
 		last := bounds.Latest.SequenceNumber()
 		reset := resetCommand(&Partition{Group: e.source.Group, ID: id}, "POSITION")
-		return bounds, fmt.Errorf("%w, at sequence number %d of %d: run %s", errBeyondEnd, at.SequenceNumber(), last, reset)
+		return bounds, fmt.Errorf("%w, at sequence number %d of %d. Run: %s",
+			errBeyondEnd, at.SequenceNumber(), last, reset)
 	}
 
 	return bounds, bounds.checkEnd(highestNumber(at))

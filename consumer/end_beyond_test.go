@@ -126,7 +126,7 @@ func TestRunToEnd_FailsAfterResetBeyondEnd(t *testing.T) {
 		require.ErrorContains(t, <-result, "at sequence number 5000 of 199")
 
 		// The next run sees it at its start.
-		require.ErrorContains(t, <-w.runToEnd(s, w.each(nil)), "tenure checkpoint reset")
+		require.ErrorContains(t, <-w.runToEnd(s, w.each(nil)), "Run: tenure checkpoint reset")
 	})
 }
 

@@ -8,8 +8,6 @@ import (
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/codes"
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
@@ -61,52 +59,12 @@ func traced[T any](handle func(context.Context, consumer.Event[T]) error) consum
 	})
 }
 
-// slogCore passes zap's entries to a logger of package slog.
-type slogCore struct{ to *slog.Logger }
-
-// The levels of both packages are 0 for "info", but slog's are four apart.
-func (c slogCore) Enabled(level zapcore.Level) bool {
-	return c.to.Enabled(context.Background(), 4*slog.Level(level))
-}
-
-func (c slogCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if c.Enabled(entry.Level) {
-		return checked.AddCore(entry, c)
-	}
-
-	return checked
-}
-
-func (c slogCore) Write(entry zapcore.Entry, fields []zapcore.Field) error {
-	c.to.Log(context.Background(), 4*slog.Level(entry.Level), entry.Message, attributes(fields)...)
-	return nil
-}
-
-func (c slogCore) With(fields []zapcore.Field) zapcore.Core { //nolint:ireturn // The interface requires it.
-	return slogCore{c.to.With(attributes(fields)...)}
-}
-
-func (slogCore) Sync() error { return nil }
-
-func attributes(fields []zapcore.Field) (pairs []any) {
-	encoder := zapcore.NewMapObjectEncoder()
-	for _, field := range fields {
-		field.AddTo(encoder)
-	}
-
-	for key, value := range encoder.Fields {
-		pairs = append(pairs, key, value)
-	}
-
-	return pairs
-}
-
 // A consumer has OpenTelemetry spans for its reads and its calls, and logs to package slog.
 func Example_tracing() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 
-	logger := zap.New(slogCore{slog.New(slog.NewJSONHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))})
+	logger := tenure.LoggerFromSlog(slog.New(slog.NewJSONHandler(os.Stderr, nil)))
 	stream := tracedStream[string]{wordStream("tracing", "tea")}
 	handler := traced(func(_ context.Context, e consumer.Event[string]) error {
 		fmt.Println("packed", e.Value)

@@ -86,6 +86,9 @@ func Batch[T any](size int, wait time.Duration, handle func(ctx context.Context,
 //
 // A partition skips one event at a time. f has a StallLimit of its own. If it returns [tenure.RetryAfter], the event's
 // retry waits for that long. The class of its error makes no other difference.
+//
+// etcd keeps the records of a partition's latest 1,000 events for which f has returned nil. It keeps all records if the
+// handler has no OnSkip, is from package exactlyonce, or calls [Receiver.StartAfter].
 func (h Handler[T]) OnSkip(f func(ctx context.Context, event Event[T], cause error) error) Handler[T] {
 	h.onSkip = f
 	h.wantOnSkip = true

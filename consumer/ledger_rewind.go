@@ -49,11 +49,17 @@ func (d *delivery[T]) resume() error {
 	}
 
 	// Find the summaries that this record must agree with. If its ID is unknown, there are none. The database may be
-	// empty, or the effects may have been copied without the record. In the second case a rewind would apply every event
-	// twice, which cannot be undone, so we only warn.
+	// empty, and continuing would leave it without the earlier events. Or the effects may have been copied without the
+	// record, and a rewind would apply them twice. Only an operator can tell, and does so with a reset.
 	expected, former := stored.Expect(found.ID)
+	isUnknown := hasSummary && len(expected) == 0
+	passesEvents := d.progress.stored.SequenceNumber() >= 0 || isOffsetOnly(d.progress.stored.Position)
+
 	switch {
-	case hasSummary && len(expected) == 0:
+	case isUnknown && stored.HasEvents() && !d.origin.isReset:
+		// The partition fails. A pause would outlast the rollback of a release with a wrong URL.
+		return d.unknownDatabaseError()
+	case isUnknown && passesEvents:
 		stored.Missing = time.Now()
 		loglimit.Off(d.log).Warn("ledger's record is missing, continuing at the checkpoint", d.startFields()...)
 	case !hasSummary && len(applied) == 0 && d.progress.stored.SequenceNumber() >= 0:
@@ -82,6 +88,19 @@ func (d *delivery[T]) resume() error {
 	d.summarizer.former = former
 
 	return d.storeStart(from)
+}
+
+// unknownDatabaseError returns the error for a database that has none of the records that the checkpoint knows. Only
+// its first 500 bytes are stored. Each command ends a sentence, so that screens find it and add the operator's flags.
+func (d *delivery[T]) unknownDatabaseError() error {
+	checkpoint := "sequence:N"
+	if d.start.HasSequenceNumber() {
+		checkpoint = fmt.Sprint("sequence:", d.start.SequenceNumber())
+	}
+
+	return fmt.Errorf("the database has no record of the events before the checkpoint: use the right one, or restore it "+
+		"with its tenure_ tables. To fill a new one, run: %s. If it already has their effects, run: %s",
+		resetCommand(d.partition, "earliest").With("--force"), resetCommand(d.partition, checkpoint).With("--force"))
 }
 
 // forget carries out "tenure checkpoint truncate" and "tenure checkpoint reset --reapply". The request stays in the

@@ -204,21 +204,80 @@ func TestRewind_NotForForgottenEvents(t *testing.T) {
 	})
 }
 
-// A record with another identity may be new although the effects are there, so a rewind could apply them twice.
+// A record with another identity may be new although the effects are there, so a rewind could apply them twice. If they
+// are not there, continuing at the checkpoint would lose them.
 func TestRewind_NotForMissingRecord(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		db := newDatabase(w)
-		db.consume(backlog(10), options{})
-		db.id, db.applied = "another", make(map[int64]bool)
-		db.consume(backlog(12), options{})
-		db.consume(backlog(12), options{})
-		require.Equal(t, []int64{10, 11}, db.effects())
-		require.Len(t, w.logged("record is missing"), 1)
-		require.Contains(t, w.logged("record is missing")[0].ContextMap()["remedy"], "tenure checkpoint reset")
+		right, empty := newDatabase(w), newDatabase(w)
+		empty.id = "another"
+		right.consume(backlog(10), options{})
+
+		// A release has the URL of another database.
+		empty.refusal(backlog(12))
+		require.Empty(t, empty.effects())
+
+		// Its rollback needs no operator.
+		right.consume(backlog(12), options{})
+		require.Equal(t, upTo(12), right.effects())
+		require.Empty(t, w.logged(rewinding))
 	})
 }
 
-// Consumers start against empty databases before the backup is restored.
+// refusal runs a consumer that must refuse the database, and returns the error that an operator sees.
+func (db *database) refusal(s consumer.Stream[int64]) string {
+	db.t.Helper()
+
+	before := db.checkpoint()
+	p := db.start(s, db.handler(), options{})
+	db.await("the partition keeps failing", func() bool { return db.report().Count >= 2 })
+	text := db.report().Error
+
+	require.NoError(db.t, p.stop())
+	require.Contains(db.t, text, "the database has no record")
+	require.Equal(db.t, before, db.checkpoint())
+
+	return text
+}
+
+func TestResume_ResetFillsNewDatabase(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		old, empty := newDatabase(w), newDatabase(w)
+		empty.id = "another"
+		old.consume(backlog(10), options{})
+
+		require.Contains(t, empty.refusal(backlog(12)), "--to earliest --force")
+		w.reset(tenure.Earliest())
+
+		// Nothing is missing, so the doctor has nothing to report.
+		empty.consume(backlog(12), options{})
+		require.Equal(t, upTo(12), empty.effects())
+
+		mark, _ := marks.Decode(w.checkpoint().Ledger)
+		require.Zero(t, mark.Missing)
+	})
+}
+
+func TestResume_ResetAcceptsCopyWithoutRecord(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		old, copied, empty := newDatabase(w), newDatabase(w), newDatabase(w)
+		copied.id = "copy"
+		empty.id = "empty"
+		old.consume(backlog(10), options{})
+
+		// The operator follows the advice for a database that has the effects.
+		w.resetAsAdvised(copied.refusal(backlog(10)))
+		copied.consume(backlog(10), options{})
+		require.Len(t, w.logged("record is missing"), 1)
+
+		// That accepts no further database, although the copy has yet to record an event.
+		empty.refusal(backlog(12))
+
+		copied.consume(backlog(12), options{})
+		require.Equal(t, []int64{10, 11}, copied.effects())
+	})
+}
+
+// An operator accepts one empty database after another, and then restores the backup after all.
 func TestRewind_WhenRecordReturns(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
@@ -228,6 +287,7 @@ func TestRewind_WhenRecordReturns(t *testing.T) {
 		db.consume(backlog(10), options{SkipAfter: 1})
 		for i, events := range []int64{10, 10, 13, 13, 15, 15} {
 			db.id, db.applied = strconv.Itoa(i), make(map[int64]bool)
+			w.reset(tenure.At(w.checkpoint().SequenceNumber))
 			db.consume(backlog(events), options{SkipAfter: 1})
 		}
 		restore()
@@ -240,15 +300,17 @@ func TestRewind_WhenRecordReturns(t *testing.T) {
 }
 
 // A rollout moves a partition back and forth between two databases. The new one was created when the effects already
-// existed.
+// existed, and an operator accepts it each time.
 func TestRewind_AlternatingRecordsRepeatNoEffects(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		old, next := newDatabase(w), newDatabase(w)
 		next.id = "copy"
 
 		old.consume(backlog(2), options{})
+		w.reset(tenure.At(1))
 		next.consume(backlog(4), options{})
 		old.consume(backlog(6), options{})
+		w.reset(tenure.At(5))
 		next.consume(backlog(8), options{})
 
 		require.Equal(t, upTo(6), old.effects())

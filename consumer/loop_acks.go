@@ -129,6 +129,10 @@ func (d *delivery[T]) advanceWindow() (hasAdvanced bool) {
 		d.progress.handled = w.from
 		d.readiness.hasMovedOn = true
 		d.failures.skipsInARow = 0
+
+		if w.lastAcknowledged > d.failures.skipLimitAfter {
+			d.failures.skipLimit = 0
+		}
 	}
 
 	d.dateWindow(time.Now())

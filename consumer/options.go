@@ -55,7 +55,8 @@ type Options struct {
 
 	// MaxConsecutiveSkips limits the damage from a broken deployment or dependency: after this many skips without a
 	// success, the partition keeps retrying its next event instead. [tenure.Permanent] errors count too, so by default the
-	// eleventh in a row blocks the partition. To ignore an event, return nil.
+	// eleventh in a row blocks the partition. To ignore an event, return nil. If the events are to blame, an operator
+	// lets them through with "tenure partition retry --allow-skips".
 	//
 	// The count is stored in the checkpoint, so it survives restarts and moves, unless the checkpoint has passed a gap
 	// since the last skip. A reset of the checkpoint clears it. [Receiver.StartAfter] has two exceptions to the limit.

@@ -121,6 +121,6 @@ func (o *ownership[T]) awaitPause(stopping context.Context, err error) error {
 
 // isResumed reports whether the pause is known to be gone.
 func (o *ownership[T]) isResumed(ctx context.Context) bool {
-	isPaused, err := o.run.Records.IsPaused(ctx, o.partition.Group, o.partition.ID)
-	return err == nil && !isPaused
+	pausedAt, err := o.run.Records.PausedAt(ctx, o.partition.Group, o.partition.ID)
+	return err == nil && pausedAt == 0
 }

@@ -413,6 +413,18 @@ func TestTruncation_IsReportedByStream(t *testing.T) {
 	}
 }
 
+// Without the prefix, a command that is pasted from the log would change another environment's group.
+func TestTruncation_LogsCommandWithPrefix(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := failsAfter(20, func() error { return &consumer.TruncatedError{Last: 3} })
+		w.start(s, w.each(nil), options{Options: balancer.Options{Prefix: "/staging"}})
+
+		const paused = "partition paused, it needs an operator"
+		w.await("the pause is logged", func() bool { return len(w.logged(paused)) > 0 })
+		require.Contains(t, w.logged(paused)[0].ContextMap()["reason"], "--after N --prefix /staging. ")
+	})
+}
+
 func TestTruncation_PausesBeforeSlowCallReturns(t *testing.T) {
 	simulate(t, func(_ *testing.T, w *world) {
 		release := make(chan struct{})

@@ -2,6 +2,7 @@ package etcdstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -39,7 +40,7 @@ func (w *write) transaction(limits *txn.Limits) txn.Cond {
 	// owner notices if an operator has reset the checkpoint.
 	isUnchanged := txn.Unchanged(claim.checkpointKey, w.expected)
 
-	then := []clientv3.Op{clientv3.OpPut(claim.checkpointKey, string(record.EncodeCheckpoint(w.at, w.id)))}
+	then := []clientv3.Op{clientv3.OpPut(claim.checkpointKey, string(w.value))}
 	if w.release {
 		then = append(then, clientv3.OpDelete(claim.key))
 	}
@@ -80,8 +81,9 @@ type write struct {
 	user    userOps
 	release bool // release the partition in the same transaction
 
-	// Set by [write.prepare], when the claim's previous write has completed:
+	// Set just before it is sent, when the claim's previous write has completed:
 	id       string // the record's WriteID, by which the store recognizes it
+	value    []byte // the record
 	expected int64  // the ModRevision of the checkpoint that it replaces; 0 for none
 
 	// For the pipeline:
@@ -116,6 +118,7 @@ func (w *write) supersedes(earlier *write) bool {
 //     operator's tool, wrote the checkpoint. The claim has ended. Claim the partition again and resume from the new
 //     [Claim.Start].
 //   - [tenure.ErrCompareFailed]: nothing was written, because a compare in ops failed.
+//   - [tenure.ErrLaterFormat]: nothing was written, because a later version of Tenure has stored the checkpoint.
 //   - ctx's error, with [tenure.ErrOutcomeUnknown] if the checkpoint may have been written, or may still be.
 //   - [tenure.ErrInvalidArgument], [tenure.ErrPermissionDenied], [tenure.ErrClosed], and etcd's own errors for invalid
 //     ops.
@@ -148,6 +151,11 @@ func (c *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 	isClaimsPartition := at.Group == c.record.Group && at.PartitionID == c.record.PartitionID
 	if namesPartition && !isClaimsPartition {
 		return &tenure.ArgumentError{Field: "at", Value: at.String(), Want: "a checkpoint of " + c.record.String()}
+	}
+
+	// An owner may repair a corrupt checkpoint, but would lose what a later version has stored.
+	if errors.Is(c.startErr, tenure.ErrLaterFormat) {
+		return c.startErr
 	}
 
 	at.Group = c.record.Group

@@ -67,7 +67,7 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 	return err
 }
 
-// replaceCheckpoint overwrites a partition's checkpoint, whatever its current value.
+// replaceCheckpoint overwrites a partition's checkpoint, unless it or the group has a later format.
 //
 // A plain put would not do. If one copy of it is delayed in the network and its retry succeeds, the delayed copy would
 // later overwrite whatever the owner has written since. So the put compares the revision of the checkpoint it replaces.
@@ -76,12 +76,20 @@ func (s *Store) replaceCheckpoint(ctx context.Context, at tenure.Checkpoint, use
 	id := s.session.NewID()
 	put := clientv3.OpPut(key, string(record.EncodeCheckpoint(at, id)))
 
-	found, err := s.session.Txn.Record(ctx, key)
+	read, err := s.session.Txn.Commit(ctx, nil, []clientv3.Op{clientv3.OpGet(key), s.getKind(at.Group)}, nil)
 	if err != nil {
 		return err
 	}
 
-	for {
+	if err := record.RefuseLater(read.Record(1)); err != nil {
+		return err
+	}
+
+	for found := read.Record(0); ; {
+		if err := record.RefuseLater(found); err != nil {
+			return err
+		}
+
 		unchanged := txn.Unchanged(key, found.GetModRevision())
 		compares := append([]clientv3.Cmp{unchanged}, user.compares...)
 		then := append([]clientv3.Op{put}, s.session.Txn.Limits.Nest(user.ops)...)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/sdkstore"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -69,7 +70,14 @@ func (g gatewayStore) IsUnclaimable(ctx context.Context, group tenure.Group, id 
 		return true
 	}
 
-	return errors.Is(err, tenure.ErrCorruptRecord)
+	if err != nil {
+		return errors.Is(err, tenure.ErrCorruptRecord)
+	}
+
+	// After an error, there is no record.
+	pause, _ := g.session.Txn.Record(ctx, g.session.Keys.Control(group, record.ControlPause, id))
+
+	return record.IsLossPause(pause.GetValue())
 }
 
 func (g gatewayStore) Owned() []tenure.Ownership {

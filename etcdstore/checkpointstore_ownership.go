@@ -97,7 +97,8 @@ func (cs *CheckpointStore) ownershipOf(at partitionKey) *processorOwnership {
 // listing until it has missed two of its renewals, for at least 4 s and at most a minute. That of a member of package
 // balancer always has.
 //
-// Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
+// Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied];
+// [tenure.ErrLaterFormat] if a later version of Tenure has taken over the group.
 func (cs *CheckpointStore) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
 	listed, _, err := cs.listOwnership(ctx, record.FoldGroup(group))
 	for i := range listed {
@@ -122,10 +123,18 @@ func (cs *CheckpointStore) listOwnership(
 	defer leave()
 
 	prefix := cs.session.Keys.Key(group, record.KindOwnership, "")
-	response, err := cs.readInOneTerm(ctx,
+
+	response, err := cs.readInOneTerm(ctx, append([]clientv3.Op{
 		clientv3.OpGet(prefix, clientv3.WithPrefix()),
-		clientv3.OpGet(cs.session.Keys.Key(group, record.KindProcessor, ""), clientv3.WithPrefix()))
+		clientv3.OpGet(cs.session.Keys.Key(group, record.KindProcessor, ""), clientv3.WithPrefix()),
+		cs.store.getKind(group),
+	}, cs.readsToRemember(group)...)...)
 	if err != nil {
+		return nil, at, err
+	}
+
+	// A claim would find that out too, but only after it has taken a partition from the later version.
+	if err := record.RefuseLater(response.Record(2)); err != nil {
 		return nil, at, err
 	}
 
@@ -147,6 +156,8 @@ func (cs *CheckpointStore) listOwnership(
 			cs.session.Log.Error("corrupt ownership, treated as unowned", zap.Error(record.Corrupt(kv, err)))
 		}
 	}
+
+	cs.remember(group, listed, response.Responses[3:])
 
 	// Take the time after the response, which may have been slow, so that the wait does not age other owners' records.
 	at = time.Now().UTC()
@@ -195,14 +206,16 @@ const (
 // returned, or empty if the partition was not listed. Fields other than these and OwnerID are not stored.
 //
 // A claim succeeds if its ETag matches the record, or if there is no record. The exception is a partition whose
-// checkpoint cannot be decoded. It is not granted, because the Processor would repeat the whole stream.
+// checkpoint cannot be decoded, or was lost with etcd's data. It is not granted, because the Processor would start
+// over.
 //
 // Claim each partition again at least once a minute. The lease keeps an ownership that is not renewed, but other
 // Processors see it age and take it, and after two minutes, so do members of package balancer.
 //
 // Errors: [tenure.ErrInvalidArgument], before any request is sent; [tenure.ErrClosed]; [tenure.ErrPermissionDenied];
 // ctx's error, with [tenure.ErrOutcomeUnknown] if a claim may have succeeded. The store then releases a new partition,
-// and keeps a renewed one. Successful claims are returned even if there is an error.
+// and keeps a renewed one; [tenure.ErrLaterFormat], as for [CheckpointStore.ListOwnership]. Successful claims are
+// returned even if there is an error.
 func (cs *CheckpointStore) ClaimOwnership(
 	ctx context.Context, ownerships []tenure.Ownership,
 ) ([]tenure.Ownership, error) {
@@ -257,6 +270,7 @@ func (cs *CheckpointStore) claimAll(ctx context.Context, ownerships []tenure.Own
 			cs.releaseRelinquished(releasing, wanted)
 		}
 
+		grantedBefore := len(granted)
 		for _, claim := range claims {
 			// If the Processor does not get a partition that we have won, the record would block other owners.
 			if isGranted, err := cs.grant(ctx, claim); !isGranted {
@@ -265,6 +279,10 @@ func (cs *CheckpointStore) claimAll(ctx context.Context, ownerships []tenure.Own
 			}
 
 			granted = append(granted, claim.Record())
+		}
+
+		if len(granted) > grantedBefore && b.owner != "" {
+			cs.markGroup(ctx, b.group)
 		}
 	}
 

@@ -44,6 +44,11 @@ func (cs *CheckpointStore) prepareStart(ctx context.Context, claim *Claim) (usab
 }
 
 func (cs *CheckpointStore) logCorrupt(err error) {
+	if errors.Is(err, tenure.ErrLaterFormat) {
+		cs.session.Log.Error("checkpoint of a later version: this process cannot claim the partition", zap.Error(err))
+		return
+	}
+
 	cs.session.Log.Error("corrupt checkpoint: the partition cannot be claimed until it is repaired or deleted",
 		zap.Error(err))
 }
@@ -71,7 +76,7 @@ func missingOffsetFields(start tenure.Checkpoint) []zap.Field {
 	return []zap.Field{
 		zap.String("partition", start.PartitionID),
 		zap.Int64("sequence_number", start.Position.SequenceNumber()),
-		zap.Stringer("remedy", reset),
+		zap.String("remedy", "run: "+reset.String()),
 	}
 }
 

@@ -34,7 +34,8 @@ type ClaimOptions struct {
 
 	// OnPaused, if set, makes each claim also compare that its partition is not paused, as by "tenure partition pause".
 	// Claim omits a paused partition, and calls OnPaused for it before it returns. That holds with Keep and Restart too:
-	// the owner must then release the partition itself. Defaults to nil, which ignores pauses.
+	// the owner must then release the partition itself. Defaults to nil, which ignores all pauses but those
+	// after a loss of etcd's data.
 	//
 	// The tenure command expects only members of package balancer to obey a pause.
 	//

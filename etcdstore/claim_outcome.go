@@ -22,8 +22,8 @@ type claimResponse struct {
 	holdovers holdoverListing // zero unless it has listed them
 
 	// If it has lost:
-	found    *mvccpb.KeyValue // the record that it found instead; nil if there was none
-	isPaused bool
+	found *mvccpb.KeyValue // the record that it found instead; nil if there was none
+	pause *mvccpb.KeyValue // nil if there was none, or if the claim has not compared it
 
 	// In both cases:
 	checkpoint *mvccpb.KeyValue // nil if there was none. A confirmation does not read it.
@@ -65,6 +65,10 @@ func (s *Store) responseTo(a *attempt, term *lease.Term, result txn.Result) (cla
 		replaced = 0
 	}
 
+	if a.getKind != nil {
+		a.refusal = record.RefuseLater(outcome.Record(len(outcome.Responses) - 1))
+	}
+
 	// In both branches, the first operation is on the ownership and the second reads the checkpoint.
 	response := claimResponse{checkpoint: outcome.Record(1), revision: result.Revision}
 	if outcome.Succeeded {
@@ -87,7 +91,9 @@ func (s *Store) responseTo(a *attempt, term *lease.Term, result txn.Result) (cla
 	}
 
 	response.found = found
-	response.isPaused = a.pauseKey != "" && outcome.Record(2) != nil
+	if a.pauseKey != "" {
+		response.pause = outcome.Record(2)
+	}
 
 	return response, nil
 }
@@ -108,8 +114,13 @@ func (s *Store) complete(a *attempt, term *lease.Term, result txn.Result) {
 		a.outcome = attemptFailed
 		a.err = err
 
-	case response.isPaused:
+	case response.pause != nil && (a.obeysOperators || record.IsLossPause(response.pause.Value)):
 		a.outcome = attemptPaused
+
+	case response.pause != nil:
+		// The pause is not meant for this caller, so the attempt is sent again without that compare.
+		a.outcome = attemptPending
+		a.pauseKey = ""
 
 	case response.won == 0:
 		s.completeLost(a, known, response)
@@ -209,6 +220,7 @@ func (s *Store) newClaim(a *attempt, term *lease.Term, response claimResponse) *
 		term:          term,
 		checkpointKey: a.checkpointKey,
 		expected:      checkpointRevision,
+		last:          response.checkpoint.GetValue(),
 		origin:        origin{replaced: response.replaced, startRevision: checkpointRevision},
 		holdovers:     response.holdovers,
 	}
@@ -250,6 +262,7 @@ func (s *Store) termContext(term *lease.Term) context.Context {
 			select {
 			case <-term.Done():
 				end(term.Err())
+				s.logPositionsIfStranded()
 			case <-ctx.Done():
 				end(nil)
 			}

@@ -18,6 +18,10 @@
 // If etcd is restored from a snapshot, follow docs/runbooks/etcd-lost.md, which keeps etcd down for a TTL and raises
 // its revision. Otherwise a partition can have two owners, and old fences can become valid again.
 //
+// If etcd comes back empty, a store puts back the checkpoints of its own partitions. A [CheckpointStore] first pauses
+// all others until their owners have done the same. A [Store] does not know those, so the process that returns first
+// can start them over.
+//
 // In the repository, docs/design.md states the guarantees and docs/wire-format.md specifies the records. To read the
 // implementation, start with claim.go, checkpoint.go and release.go.
 package etcdstore

@@ -145,6 +145,14 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 
 	claim := known.claim
 
+	// If etcd was replaced by an empty one within a TTL, a checkpoint can find that out before the keeper does, and the
+	// reclaim will need the claim. It was still valid when its checkpoint was written, so no earlier revision can show
+	// that it is lost. If the read was merely slow, the next audit finds the same.
+	isEmpty := found == nil && checkpoint == nil
+	if at < claim.expected || (isEmpty && at < s.session.HighestRevision()) {
+		return
+	}
+
 	// A Processor renews all its partitions in each round. Suppose that etcd stalls, the call times out, and etcd applies
 	// it later. If we took the new records for orphans, the Processor would lose everything on a healthy lease. So the
 	// store keeps the partition for its owner, as after a lost lease. An older record is no renewal, but the result of a
@@ -175,6 +183,13 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	}
 
 	claim.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
+
+	// After an outage, an empty etcd may even have passed the old one's revision. The reclaim then needs the claim, and it
+	// forgets a member's claims in any case.
+	if s.session.IsManaged() && known.term.Err() != nil && isEmpty {
+		return
+	}
+
 	known.claim = nil
 	known.revision = at
 	s.forget(key)

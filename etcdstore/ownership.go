@@ -40,6 +40,7 @@ type Claim struct {
 
 	// The state of its checkpoints (checkpoint.go). Guarded by Store.mu.
 	expected  int64    // the ModRevision of the checkpoint that the owner last read or wrote
+	last      []byte   // the value of that checkpoint, or of a conflicting one; for a loss of etcd's data (lost.go)
 	unsettled []string // IDs of checkpoints that returned with an unknown outcome; at most one is applied
 	rejected  error    // why etcd rejects all checkpoints with this fence, as far as the store knows
 

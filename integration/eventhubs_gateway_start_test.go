@@ -99,7 +99,8 @@ func TestStartLatest_AppliesOnlyToFirstPartitions(t *testing.T) {
 	require.EqualValues(t, -1, b.claim("3"))
 	b.stop()
 
-	// This gateway has never seen the hub with three partitions.
+	// This gateway has never seen the hub with three partitions. No client has claimed partition 2 before its new events.
+	s.hub.Append("2", 10)
 	c := s.gatewayStartingAt("latest")
 	require.EqualValues(t, -1, c.claim("4"))
 	require.EqualValues(t, 9, c.claim("2"))

@@ -80,6 +80,12 @@ func TestExamples_LogNoWarnings(t *testing.T) {
 				p.awaitHolders("/ownership/", 1)
 				require.NoError(t, process.Signal(syscall.SIGTERM))
 				p.finish(process)
+			case "deadletters":
+				// It has only one partition. With OnSkip, each skip is rightly a warning.
+				process := p.start(program, "transaction")
+				p.awaitHolders("/checkpoint/", 1)
+				require.NoError(t, process.Signal(syscall.SIGTERM))
+				p.finish(process)
 			case "tenants":
 				require.NoError(t, os.WriteFile(filepath.Join(p.dir, "tenants.txt"), []byte("acme\nglobex\n"), 0o600))
 				fallthrough

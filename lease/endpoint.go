@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 var (
@@ -33,7 +34,7 @@ const (
 
 // checkVersion returns an error if the server is too old. It returns nil if it cannot determine the version.
 func checkVersion(ctx context.Context, client *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, minAttemptTimeout)
+	ctx, cancel := context.WithTimeout(etcdrpc.WithoutMetadata(ctx), minAttemptTimeout)
 	defer cancel()
 
 	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
@@ -62,7 +63,7 @@ func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error 
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, minAttemptTimeout)
+	ctx, cancel := context.WithTimeout(etcdrpc.WithoutMetadata(ctx), minAttemptTimeout)
 	defer cancel()
 
 	response, err := client.MemberList(ctx)

@@ -102,7 +102,7 @@ func (r *requests) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrant
 func (r *requests) grantOnce(ctx context.Context, ttl time.Duration) (*pb.LeaseGrantResponse, error) {
 	sent := time.Now()
 	granted, err := r.leases.LeaseGrant(
-		clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
+		etcdrpc.RequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
 	if err == nil {
 		r.hedging.observeGrant(time.Since(sent))
 	}
@@ -115,7 +115,7 @@ func (r *requests) read(
 	ctx context.Context, reads []clientv3.Op, slack time.Duration,
 ) (*clientv3.TxnResponse, time.Duration, error) {
 	send := func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
+		return r.keys.Txn(etcdrpc.RequireLeader(ctx)).Then(reads...).Commit()
 	}
 
 	if r.hedging.isReading.Swap(true) {
@@ -137,12 +137,12 @@ func (r *requests) read(
 
 func (r *requests) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error) {
 	response, err := r.leases.LeaseTimeToLive(
-		clientv3.WithRequireLeader(ctx), &pb.LeaseTimeToLiveRequest{ID: int64(id)})
+		etcdrpc.RequireLeader(ctx), &pb.LeaseTimeToLiveRequest{ID: int64(id)})
 	return response, r.failure(ctx, err)
 }
 
 func (r *requests) revoke(ctx context.Context, id clientv3.LeaseID) error {
-	_, err := r.leases.LeaseRevoke(clientv3.WithRequireLeader(ctx), &pb.LeaseRevokeRequest{ID: int64(id)})
+	_, err := r.leases.LeaseRevoke(etcdrpc.RequireLeader(ctx), &pb.LeaseRevokeRequest{ID: int64(id)})
 	return r.failure(ctx, err)
 }
 
@@ -150,7 +150,7 @@ func (r *requests) revoke(ctx context.Context, id clientv3.LeaseID) error {
 func (r *requests) revokeWithCopies(ctx context.Context, id clientv3.LeaseID) error {
 	awaitCopies := func(ctx context.Context) error { return r.hedging.awaitCopies(ctx, minAttemptTimeout/2) }
 	_, _, err := etcdrpc.Hedge(ctx, awaitCopies, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
-		return r.leases.LeaseRevoke(clientv3.WithRequireLeader(ctx), &pb.LeaseRevokeRequest{ID: int64(id)})
+		return r.leases.LeaseRevoke(etcdrpc.RequireLeader(ctx), &pb.LeaseRevokeRequest{ID: int64(id)})
 	})
 
 	return r.failure(ctx, err)
@@ -159,7 +159,7 @@ func (r *requests) revokeWithCopies(ctx context.Context, id clientv3.LeaseID) er
 func (r *requests) grantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
 	granted, _, err := etcdrpc.Hedge(ctx, r.hedging.copiesOfWrite(ttl),
 		func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
-			return r.leases.LeaseGrant(clientv3.WithRequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
+			return r.leases.LeaseGrant(etcdrpc.RequireLeader(ctx), &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
 		})
 
 	return clientv3.LeaseID(granted.GetID()), r.failure(ctx, err)
@@ -168,7 +168,7 @@ func (r *requests) grantWithCopies(ctx context.Context, ttl time.Duration) (clie
 func (r *requests) writeWithCopies(ctx context.Context, ops []clientv3.Op, ttl time.Duration) error {
 	_, _, err := etcdrpc.Hedge(ctx, r.hedging.copiesOfWrite(ttl),
 		func(ctx context.Context) (*clientv3.TxnResponse, error) {
-			return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(ops...).Commit()
+			return r.keys.Txn(etcdrpc.RequireLeader(ctx)).Then(ops...).Commit()
 		})
 
 	return r.failure(ctx, err)

@@ -113,8 +113,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	return t, nil
 }
 
-// logLostData reports a revision that went back, which the documented restore avoids. To the dependent, an etcd that
-// has come back empty looks like one in which its group has never run, so only the keeper can tell.
+// logLostData reports a revision that went back, which the documented restore avoids.
 func (k *Keeper) logLostData(before, now int64) {
 	if now >= before {
 		return
@@ -122,5 +121,5 @@ func (k *Keeper) logLostData(before, now int64) {
 
 	k.log.Error("etcd has lost data, checkpoints may be missing and fencing tokens may repeat",
 		zap.Int64("revision", now), zap.Int64("earlier_revision", before),
-		zap.String("remedy", "unless you have replaced etcd on purpose, see docs/runbooks/etcd-lost.md"))
+		zap.String("remedy", "do not restart this process, and see docs/runbooks/etcd-lost.md"))
 }

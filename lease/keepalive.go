@@ -69,7 +69,7 @@ func (r *requests) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (
 		var opening context.Context
 		if !isReused {
 			stream = &keepAliveStream{}
-			opening, stream.cancel = context.WithCancel(clientv3.WithRequireLeader(context.WithoutCancel(ctx)))
+			opening, stream.cancel = context.WithCancel(etcdrpc.RequireLeader(context.WithoutCancel(ctx)))
 		}
 
 		// Canceling the keepalive stream is the only way to interrupt the wait for a response.

@@ -119,7 +119,7 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 // readQueue reads a lock's queue. It is the first request of a call, so it logs the reason for each retry.
 func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logger) (queue []lockRecord, err error) {
 	err = persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(attempt context.Context) error {
-		found, err := keys.Do(clientv3.WithRequireLeader(attempt), getRecords(key))
+		found, err := keys.Do(etcdrpc.RequireLeader(attempt), getRecords(key))
 		if err == nil {
 			queue = queueOf(key, found.Get().Kvs)
 			return nil

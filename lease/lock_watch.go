@@ -79,7 +79,7 @@ func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
 
 // check reads a record once. If that fails, the revision is 0, and the record counts as unchanged.
 func (c *candidate) check(ctx context.Context, v version) (revision int64, unchanged bool) {
-	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), minAttemptTimeout)
+	ctx, cancel := context.WithTimeout(etcdrpc.RequireLeader(ctx), minAttemptTimeout)
 	defer cancel()
 
 	found, err := c.keys.Get(ctx, v.key)

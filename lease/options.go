@@ -36,8 +36,8 @@ type Options struct {
 	// Defaults to "/tenure/v1/".
 	ReadKey string
 
-	// Logger logs each lease that is granted, lost or revoked. Defaults to warnings and errors on standard error;
-	// [zap.NewNop] turns them off.
+	// Logger logs each lease that is granted, lost or revoked. Defaults to the logger that was given to
+	// etcdenv.Connect, or else to warnings and errors in [log/slog.Default]; [zap.NewNop] turns them off.
 	Logger *zap.Logger
 
 	// Clock measures how long the lease can be trusted, and is meant for tests that simulate time. It returns the time
@@ -63,7 +63,7 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	}
 
 	filled.ReadKey = cmp.Or(filled.ReadKey, defaultReadKey)
-	filled.Logger = loglimit.New(filled.Logger)
+	filled.Logger = loglimit.New(cmp.Or(filled.Logger, deployment.Logger))
 	if filled.Clock == nil {
 		filled.Clock = machineClock()
 	}

@@ -45,7 +45,7 @@ type ServerOptions struct {
 	// the request's context is canceled. Defaults to status 404.
 	Fallback http.Handler
 
-	// Logger logs the address, and errors of connections. Defaults to warnings and errors on standard error.
+	// Logger logs the address, and errors of connections. Defaults to warnings and errors in [log/slog.Default].
 	Logger *zap.Logger
 }
 

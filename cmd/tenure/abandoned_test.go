@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
@@ -81,4 +82,58 @@ func TestPartitionRemove_AcceptsAbandoned(t *testing.T) {
 
 	s.operate("partition remove orders/billing").require(t, exitUsage, "either partitions or --abandoned")
 	s.operate("partition remove orders/billing acme --abandoned").require(t, exitUsage, "either partitions or")
+}
+
+// A tenant is being migrated, and its position must be there before the source lists it.
+func TestCheckpointDelete_SparesImportUntilSourceHasListedIt(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 0)
+
+	runTenants := func(ids string) *runner {
+		r := f.start("run", "--group", "tenants/sync", "--ttl", longTTL.String(), "--partition-ids", ids,
+			"--", "sleep", "1000")
+		r.logged("partition claimed", strings.Count(ids, ",")+1)
+		return r
+	}
+
+	// The import comes first, even before the group has a list.
+	lines := fileWith(t, `{"group":"local/tenants/sync","partition":"acme","sequence_number":7}
+		{"group":"local/tenants/sync","partition":"globex","sequence_number":812}`)
+	f.operate("checkpoint import tenants/sync "+lines).require(t, exitOK)
+	require.NotContains(t, f.operate("partition list tenants/sync").stdout, "abandoned")
+
+	// The source lists only one of them. The regular cleanup spares the other, and no warning counts it.
+	first := runTenants("acme")
+	f.operate("checkpoint delete tenants/sync --removed").require(t, exitOK, "0 deleted", "spares", "globex")
+	require.Contains(t, f.operate("group list").stdout, "1 abandoned")
+
+	// Then the source lists it too, and its worker stores no position.
+	first.signal(syscall.SIGTERM)
+	require.NoError(t, first.ended())
+	runTenants("acme,globex")
+
+	// It is now a tenant like any other.
+	client := etcdtest.NewClient(t, strings.Split(f.endpoints, ","))
+	require.Eventually(t, func() bool {
+		found, err := client.Get(t.Context(), "/tenure/v1/local/tenants/sync/control/abandoned")
+		return err == nil && strings.Contains(string(found.Kvs[0].Value), `"partitions":[]`)
+	}, harness.Timeout, 100*time.Millisecond)
+}
+
+func TestCheckpointDelete_StillDeletesDepartedTenantsAfterImport(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(billingKeys+"checkpoint/departed", `{"sequence_number":7}`)
+
+	line := fileWith(t, `{"group":"local/orders/billing","partition":"arriving","sequence_number":812}`)
+	imported := s.succeed("checkpoint import orders/billing " + line)
+	imported.require(t, exitOK, "--removed spares them: arriving\n")
+
+	s.succeed("checkpoint delete orders/billing --removed").require(t, exitOK, "1 deleted")
+	require.Empty(t, s.stored(billingKeys+"checkpoint/departed"))
+	require.NotEmpty(t, s.stored(billingKeys+"checkpoint/arriving"))
+
+	// An undo of the import leaves no trace of the tenant.
+	s.succeed("checkpoint import orders/billing " + fileWith(t, imported.stdout))
+	require.NotContains(t, s.succeed("partition list orders/billing").stdout, "arriving")
 }

@@ -52,3 +52,12 @@ func completeInTime(t *testing.T, words []string) result {
 		require.NoError(t, ctx.Err(), "completion always times out")
 	}
 }
+
+func TestFlags_JSONGetsHint(t *testing.T) {
+	t.Parallel()
+
+	command(t, nil, "group", "list", "--json").require(t, exitUsage, "unknown flag: --json; use -o json")
+	command(t, nil, "--json", "group", "list").require(t, exitUsage, "use -o json")
+	command(t, nil, "doctor", "-json").require(t, exitUsage, "use -o json")
+	require.NotContains(t, command(t, nil, "version", "--json").stderr, "-o json")
+}

@@ -141,3 +141,25 @@ func TestCheckpointReset_ReplaysIdlePartition(t *testing.T) {
 	r.signal(syscall.SIGTERM)
 	require.NoError(t, r.ended())
 }
+
+func TestCheckpointReset_SaysThatLedgerDeduplicates(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	s.put(ordersCheckpoints+"0", `{"sequence_number":41,"ledger":"record=shop applied=0,41,0"}`)
+	reset := func(flags ...string) string {
+		r := s.command(append([]string{"checkpoint", "reset", "shop/orders", "0"}, flags...)...)
+		r.require(t, exitOK)
+
+		return r.stderr
+	}
+
+	// The ledger decides, so a second reset to the same position has no more effect than the first.
+	require.Contains(t, reset("--to", "sequence:7", "--dry-run"), "--reapply")
+	require.Contains(t, reset("--to", "sequence:7"), "--reapply")
+	require.Contains(t, reset("--to", "sequence:7"), "--reapply")
+
+	// These do what they say.
+	require.NotContains(t, reset("--to", "sequence:41"), "--reapply")
+	require.NotContains(t, reset("--to", "sequence:7", "--reapply"), "--reapply")
+}

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -35,7 +36,7 @@ func TestCheckpointImport_RestoresExport(t *testing.T) {
 	to.command("checkpoint", "import", "orders/billing", file, "1", "7").require(t, exitUsage, `no partition "7" in `+file)
 	r = to.command("checkpoint", "import", "orders/billing", file)
 	r.require(t, exitOK)
-	require.Contains(t, r.stderr, "2 checkpoints set, 1 deleted, 5 unchanged\n", "part 5 is finished without one")
+	require.Contains(t, r.stderr, "3 checkpoints set, 0 deleted, 5 unchanged\n", "part 5 is finished without one")
 	position := regexp.MustCompile(`"partition":"\d+"(,"(sequence_number|offset)":[^,}]+)+`)
 	require.Equal(t, position.FindAllString(string(exported), -1),
 		position.FindAllString(to.command("checkpoint", "export", "orders/billing").stdout, -1))
@@ -53,6 +54,23 @@ func TestCheckpointImport_RestoresExport(t *testing.T) {
 	after, err := to.client.Get(t.Context(), "x")
 	require.NoError(t, err)
 	require.Equal(t, before.Header.Revision, after.Header.Revision)
+}
+
+// A source may not list such an ID, but an earlier version or a program with its own assignment may have stored it.
+func TestCheckpoint_UnderLongIDStaysReachable(t *testing.T) {
+	t.Parallel()
+
+	s := see(t)
+	id := strings.Repeat("x", 200<<10)
+	s.put("/tenure/v1/local/orders/long/checkpoint/"+id, `{"sequence_number":"4711"}`)
+	require.Contains(t, s.command("partition", "list", "orders/long").stdout, "4711")
+
+	file := filepath.Join(t.TempDir(), "long.jsonl")
+	s.command("checkpoint", "export", "orders/long", file).require(t, exitOK, "1 checkpoint written to")
+	s.command("checkpoint", "import", "orders/copy", file, "--any-group").require(t, exitOK, "1 checkpoint set")
+	require.Contains(t, s.command("checkpoint", "export", "orders/copy").stdout, id)
+
+	s.command("checkpoint", "delete", "orders/long", id).require(t, exitOK, "1 deleted")
 }
 
 // A database restore is still detected after an import, except into another group, which has its own database record.
@@ -106,7 +124,7 @@ func TestCheckpointImport_ResolvesShortGroupName(t *testing.T) {
 	to.command("checkpoint", "import", "orders/copy", file, "--any-group").
 		require(t, exitOK, "using group ns.servicebus.windows.net/orders/copy for orders/copy")
 	to.command("checkpoint", "import", "orders/new", file, "--any-group").require(t, exitOK, "the group is new")
-	local, err := to.client.Get(t.Context(), "/tenure/v1/local/", clientv3.WithPrefix())
+	local, err := to.client.Get(t.Context(), "/tenure/v1/local/orders/new/checkpoint/", clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, local.Kvs, 1)
 }

@@ -136,3 +136,50 @@ func TestPause_ByOwnerIsReportedAsProblem(t *testing.T) {
 	r := s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "19")
 	require.Contains(t, r.stderr, "tenure partition resume local/shop/orders 0")
 }
+
+const ordersPause = "/tenure/v1/local/shop/orders/control/pause/0"
+
+// pauseAsTruncated stores a checkpoint, and then the pause of an owner that has seen its stream go back to 19.
+func (s *seen) pauseAsTruncated(checkpoint string) {
+	s.put("/tenure/v1/local/shop/orders/checkpoint/0", checkpoint)
+	s.put(ordersPause, `{"reason":"the stream has gone back","failed":true,"survived":"19"}`)
+}
+
+func TestPartitionResume_NeedsTruncateAfterStreamWentBack(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	for _, checkpoint := range []string{
+		`{"sequence_number":41}`,
+		`{"sequence_number":41,"reset":true}`,
+		fmt.Sprintf(`{"sequence_number":7,"ahead":%q}`, seqset.Encode(7, 0, []seqset.Range{{From: 15, To: 25}})),
+	} {
+		s.pauseAsTruncated(checkpoint)
+		s.operate("partition resume shop/orders 0").
+			require(t, exitFailure, "tenure checkpoint truncate local/shop/orders 0 --after N", "--force")
+		require.NotEmpty(t, s.stored(ordersPause))
+
+		s.operate("checkpoint truncate shop/orders 0 --after 19").require(t, exitOK)
+		s.operate("partition resume shop/orders 0").require(t, exitOK)
+		require.Empty(t, s.stored(ordersPause))
+	}
+}
+
+func TestPartitionResume_AcceptsResetAfterPause(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.pauseAsTruncated(`{"sequence_number":999,"reset":true}`)
+
+	// The first reset had gone too far. The stream has grown since, and the operator corrects the position.
+	s.operate("checkpoint reset shop/orders 0 --to sequence:30").require(t, exitOK)
+	s.operate("partition resume shop/orders 0").require(t, exitOK)
+}
+
+func TestPartitionResume_ForceOverridesFalseAlarm(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.pauseAsTruncated(`{"sequence_number":41}`)
+
+	s.operate("partition resume shop/orders 0 --force").require(t, exitOK)
+	require.Empty(t, s.stored(ordersPause))
+}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -59,6 +60,11 @@ func (s *seen) recordsOf(group string) map[string]map[string]any {
 			delete(fields, "write_id")
 		}
 
+		// Once it exists, the list of abandoned partitions stays, even if it is empty.
+		if key == "control/abandoned" && assert.ObjectsAreEqual([]any{}, fields["partitions"]) {
+			continue
+		}
+
 		all[key] = fields
 	}
 
@@ -86,6 +92,7 @@ func fullRecords(group tenure.Group, id string) groups.PartitionRecords {
 			},
 		},
 		Kind:     groups.Job,
+		Removed:  true,
 		Finished: &groups.Control{Reason: "it has used all attempts", Failed: true, Error: "no database\n\x1b[2J"},
 		Attempts: &groups.Attempts{
 			Count: 3, Crashes: 1, Error: "no database", Permanent: true, RetryAt: now, Running: "nonce",
@@ -101,7 +108,9 @@ func TestUndo_CoversEveryField(t *testing.T) {
 
 	for _, value := range []any{full, full.Checkpoint, full.Checkpoint.Position, full.Checkpoint.State, *full.Attempts} {
 		for field, content := range reflect.ValueOf(value).Fields() {
-			require.True(t, field.Name == "revision" || !content.IsZero(), "set %T.%s in fullRecords", value, field.Name)
+			// An import must not revive an allowance of skips.
+			isOmitted := field.Name == "revision" || field.Name == "SkipLimit"
+			require.True(t, isOmitted || !content.IsZero(), "set %T.%s in fullRecords", value, field.Name)
 		}
 	}
 }
@@ -186,6 +195,7 @@ func (s *seen) putRandomGroup(random *rand.Rand, name string, isJob bool) {
 		kind = groups.Job
 	}
 
+	slices.Sort(ids)
 	s.put(keys.Control(group, "kind"), `{"kind":"`+string(kind)+`"}`)
 	s.put(keys.Control(group, groups.PartitionList), string(record.Encode(map[string][]string{"partitions": ids})))
 	for some := range slices.Chunk(ops, 100) {
@@ -232,11 +242,12 @@ func TestUndo_RestoresRandomGroups(t *testing.T) {
 			require.NotEqual(t, before, s.recordsOf(group), change)
 			s.succeed("checkpoint import " + group + " " + fileWith(t, lines))
 
-			switch strings.Fields(line)[0] {
-			case "event":
+			switch {
+			case strings.HasPrefix(line, "event"):
 				s.succeed("event forget " + group + " 0 42")
-			case "group":
-				// Members list the partitions again.
+			case strings.HasPrefix(line, "group") && before["control/kind"]["kind"] == "stream":
+				// Members list the partitions again, which are then no longer abandoned.
+				s.put("/tenure/v1/"+group+"/control/abandoned", `{"partitions":[]}`)
 				s.put("/tenure/v1/"+group+"/control/partitions", string(record.Encode(before["control/partitions"])))
 			}
 

@@ -93,9 +93,9 @@ func TestConsume_PausesFileThatShrankWithoutOwner(t *testing.T) {
 	second.logged("partition paused, it needs an operator", 1)
 	second.logged("balancer released", 1)
 
-	// The file grows past the checkpoint. Resuming alone would miss two lines, so the partition is paused again.
+	// The file grows past the checkpoint. Even a forced resume would miss two lines, so the partition is paused again.
 	appendTo(t, filepath.Join(dir, "a"), "new one\nnew two\nnew three\n")
-	f.operate("partition resume orders/billing a").require(t, exitOK)
+	f.operate("partition resume orders/billing a --force").require(t, exitOK)
 	second.logged("partition paused, it needs an operator", 2)
 	second.logged("balancer released", 2)
 

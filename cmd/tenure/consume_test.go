@@ -168,6 +168,34 @@ func TestConsume_RejectsGroupOfOtherProgram(t *testing.T) {
 	}
 }
 
+func TestConsume_RejectsGroupOfStoppedProgram(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	consume := "consume --group orders/billing --exit-at-end --source files:" +
+		folderWith(t, map[string]string{"0": "one\n"})
+
+	// A fleet runs, and is scaled to zero before its first checkpoint.
+	worker := f.run("--", "sleep", "600")
+	worker.logged("joined the group", 1)
+	worker.signal(syscall.SIGTERM)
+	require.NoError(t, worker.ended())
+
+	// An operator who wants to see what is waiting does not take it.
+	refused := f.operate(consume)
+	refused.require(t, exitUsage, "other programs have consumed", "(stopped)", "tenure peek", "--share-group")
+	require.Empty(t, refused.stdout)
+
+	// With the flag, the command takes the event. The fleet stays protected afterwards.
+	require.Contains(t, f.operate(consume+" --share-group").stdout, `"body":"one"`)
+	f.operate(consume).require(t, exitUsage, "other programs have consumed")
+
+	// The mark is in no export, and ends with the group. The command's own runs leave none.
+	require.NotContains(t, f.operate("checkpoint export orders/billing").stdout, "program")
+	f.operate("group delete local/orders/billing").require(t, exitOK)
+	f.operate(consume).require(t, exitOK)
+	f.operate(consume).require(t, exitOK)
+}
+
 func (s *seen) start(args ...string) *runner {
 	s.t.Helper()
 	return (&fleet{t: s.t, endpoints: s.endpoints}).start(args...)

@@ -26,6 +26,7 @@ const (
 	waitsForOurs      = "only another etcd cluster responds, waiting for ours"
 	followsSuccessor  = "another etcd cluster has replaced ours, following it"
 	etcdHasLostData   = "etcd has lost data"
+	putsBack          = "checkpoints put back"
 )
 
 func TestStrayNode_IsIgnoredReportedAndAddedAgain(t *testing.T) {
@@ -364,11 +365,16 @@ func TestEmptyEtcd_IsReportedAsLostData(t *testing.T) {
 
 	f := &fleet{t: t, endpoints: etcd.Endpoints()[0], beats: t.TempDir(), pause: "0.05", ids: []string{"0"}, ttl: runTTL}
 	member := f.runScript(beater)
-	f.awaitCheckpoints()
+	starts := f.awaitCheckpoints()
 
 	etcd.Wipe(0)
 	etcd.Restart(0)
 	member.logged(etcdHasLostData, 1)
+
+	// It continues at its checkpoint.
+	member.logged(putsBack, 1)
+	f.awaitMoreBeats(3)
+	require.Equal(t, starts, f.countStarts(), "the partition has started over")
 }
 
 func TestDev_IsWipedUnderRunningMember(t *testing.T) {
@@ -388,7 +394,10 @@ func TestDev_IsWipedUnderRunningMember(t *testing.T) {
 		// A new folder is like a wiped one, but does not have to wait for the old etcd to exit.
 		dev, _ = startDev(t, address, testkit.DevDir(t))
 		member.logged(followsSuccessor, wipes)
-		require.Eventually(t, func() bool { return f.countStarts() > starts }, harness.Timeout, 20*time.Millisecond)
+		member.logged(putsBack, wipes)
+
+		f.awaitMoreBeats(3)
+		require.Equal(t, starts, f.countStarts(), "the partition has started over")
 	}
 }
 

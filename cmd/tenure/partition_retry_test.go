@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -13,6 +15,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/consumertest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
@@ -167,4 +171,63 @@ func TestCheckpointReset_ClearsRetries(t *testing.T) {
 	s.command("checkpoint", "reset", "shop/orders", "0", "--to", "sequence:41").require(t, exitOK)
 
 	require.NotContains(t, s.storedCheckpoint("0"), "retries")
+}
+
+func TestPartitionRetry_AllowsSkips(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	// Partition 0 has stopped after ten skips, and partition 1 is healthy.
+	s.put(ordersCheckpoints+"0", `{"sequence_number":41,"skips":10}`)
+	s.put(ordersCheckpoints+"1", `{"sequence_number":41}`)
+
+	result := s.command("partition", "retry", "shop/orders", "0", "1", "--allow-skips", "30")
+	result.require(t, exitFailure, "may skip 30 more", "are not delayed: 1")
+	require.Contains(t, result.stdout, `"skips":10`)
+	require.Contains(t, s.storedCheckpoint("0"), `"skips":10,"skip_limit":40`)
+	require.NotContains(t, s.storedCheckpoint("1"), "skip_limit")
+
+	// An export has only fields that earlier versions know.
+	export := s.command("checkpoint", "export", "shop/orders")
+	require.Contains(t, export.stdout, `"skips":10`)
+	require.NotContains(t, export.stdout, "skip_limit")
+
+	// The undo takes the allowance back.
+	undo := filepath.Join(t.TempDir(), "undo.jsonl")
+	require.NoError(t, os.WriteFile(undo, []byte(result.stdout), 0o600))
+	s.command("checkpoint", "import", "shop/orders", undo, "--force").require(t, exitOK)
+	require.NotContains(t, s.storedCheckpoint("0"), "skip_limit")
+
+	s.command("partition", "retry", "shop/orders", "0", "--allow-skips", "-1").require(t, exitUsage, "at least 0")
+}
+
+func TestPartitionRetry_IsAdvisedForBurst(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	stream := consumertest.NewStream[int](tenure.NewGroup("shop", "orders"), 1)
+	stream.Append("0", make([]int, 40)...)
+
+	var deadLetters atomic.Int64
+	handler := consumer.Each(func(context.Context, consumer.Event[int]) error {
+		return tenure.Permanent(errors.New("not JSON"))
+	}).OnSkip(func(context.Context, consumer.Event[int], error) error {
+		deadLetters.Add(1)
+		return nil
+	})
+
+	c, err := consumer.New(s.client, stream, handler, &consumer.Options{RetryDelay: 10 * time.Millisecond})
+	require.NoError(t, err)
+	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) { _ = c.Run(ctx) }))
+
+	// The partition stops after ten events. Only the command that helps is advised.
+	require.Eventually(t, func() bool { return s.stored("/tenure/v1/local/shop/orders/report/failure/0") != "" },
+		harness.Timeout, 10*time.Millisecond)
+
+	shown := s.command("partition", "show", "shop/orders", "0").stdout
+	require.Contains(t, shown, "--allow-skips 100")
+	require.NotContains(t, shown, "tenure event skip")
+
+	s.command("partition", "retry", "shop/orders", "0", "--allow-skips", "100").require(t, exitOK)
+	require.Eventually(t, func() bool { return deadLetters.Load() == 40 }, harness.Timeout, 10*time.Millisecond)
 }

@@ -60,7 +60,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)
 	root.SetFlagErrorFunc(func(command *cobra.Command, err error) error {
-		return problem.MisuseWith(flagErrorText(err), cli.SeeHelp(command))
+		return problem.MisuseWith(flagErrorText(err)+jsonHint(command, err), cli.SeeHelp(command))
 	})
 
 	a.DefineGlobalFlags(root.PersistentFlags())
@@ -84,6 +84,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 	root.AddCommand(versionCommand(a), devEtcdCommand(a), manCommand(a))
 	root.AddCommand(helpTopics()...)
 	cli.RejectUndeclared(root.Commands())
+	cli.UseDecimal(root)
 	return root
 }
 
@@ -108,4 +109,17 @@ func flagErrorText(err error) string {
 	}
 
 	return strings.TrimSuffix(err.Error(), invalid.Unwrap().Error()) + "must be " + want
+}
+
+// jsonHint continues the error for --json or -json, which other tools have, if the command can print JSON.
+func jsonHint(command *cobra.Command, err error) string {
+	unknown, isUnknown := errors.AsType[*pflag.NotExistError](err)
+	asksForJSON := isUnknown && (unknown.GetSpecifiedName() == "json" || unknown.GetSpecifiedShortnames() == "json")
+
+	// Before the command's name, the flag hides which command is meant.
+	if output := command.Flags().ShorthandLookup("o"); asksForJSON && (output != nil || !command.HasParent()) {
+		return "; use -o json"
+	}
+
+	return ""
 }

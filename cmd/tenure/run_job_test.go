@@ -134,7 +134,8 @@ func TestRunJob_SIGTERMToAllProcesses(t *testing.T) {
 		flags  []string
 		left   string
 	}{
-		"the worker ignores the signal": {script: "trap '' TERM" + payment, left: "1"},
+		"the worker ignores the signal": {script: "trap '' TERM; sleep 2" + payment, left: "1"}, // It must be seen to.
+		"the worker exits with 0":       {script: "trap 'exit 0' TERM" + payment, left: "0; 1"},
 		"the signal ends the worker":    {script: payment, left: "0; 1"},
 		"the worker stops midway":       {"trap 'exit 0' TERM" + payment + done, []string{"--interruptible"}, "0; 1"},
 	} {
@@ -143,7 +144,7 @@ func TestRunJob_SIGTERMToAllProcesses(t *testing.T) {
 			f := newFleet(t, 2)
 			first := f.runJob(test.script, test.flags...)
 			worker, guard := first.awaitPayment()
-			for _, pid := range []int{-worker, guard, first.Process.Pid} {
+			for _, pid := range []int{first.Process.Pid, guard, -worker} {
 				require.NoError(t, syscall.Kill(pid, syscall.SIGTERM))
 			}
 			first.logged("draining", 1)
@@ -258,4 +259,15 @@ func (r *runner) requireExit(status int, words ...string) {
 	for _, word := range words {
 		require.Contains(r.t, r.stderr.String(), word)
 	}
+}
+
+// A command that is pasted from the log must not change the group of the same name under another prefix.
+func TestRunJob_LogsCommandWithPrefix(t *testing.T) {
+	t.Parallel()
+
+	const script = `echo '{"failed":"permanent","error":"run: tenure checkpoint delete orders/billing 0"}' >&3`
+	r := newFleet(t, 1).runJob(script, "--prefix", "/staging")
+	require.Error(t, r.ended())
+
+	require.Regexp(t, `part failed permanently .* orders/billing 0 --prefix /staging"`, r.stderr.String())
 }

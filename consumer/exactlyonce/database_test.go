@@ -107,9 +107,5 @@ func TestDatabase_RejectsTablesOfOtherVersion(t *testing.T) {
 		require.ErrorContains(t, err, "have version 2, but this release of Tenure needs version 1")
 		require.ErrorContains(t, err, "run the release that has created them")
 		require.Zero(t, w.queryInt(`select count(to_regclass('tenure_forget'))`))
-
-		// An earlier build has stated no version.
-		w.exec(`alter table tenure_identity drop column version`)
-		require.ErrorContains(t, w.tryOpen(w.url()), "have version 0")
 	})
 }

@@ -40,7 +40,7 @@
 // # Errors
 //
 // Return statement errors unchanged, or wrapped with %w. Whether an error counts as an attempt of its event or part
-// (SkipAfter, MaxAttempts) depends only on the error itself:
+// (SkipAfter, MaxAttempts) depends on the error, and not on other events:
 //
 //   - It counts if Postgres rejects the values: a violated constraint, an invalid or oversized value, an exception that
 //     a trigger raises. So does a transaction that is aborted because the function has ignored an error.
@@ -54,6 +54,8 @@
 // set for a statement, provided that the function's error wraps the statement's. A requested delay always applies.
 // docs/exactly-once/errors.md lists the SQLSTATEs.
 //
+// While the member's check fails, for up to ten minutes, the errors that would count are transient too.
+//
 // # Restores and resets
 //
 // After a restore from a backup, consumers detect within seconds that the database has lost events, rewind, and apply
@@ -61,6 +63,9 @@
 // tables are restored atomically with yours: as a whole server, or with
 //
 //	pg_restore --clean --if-exists --single-transaction --dbname=shop backup.dump
+//
+// If a consumer finds new tables in place of those that have recorded its events, its partitions fail until the
+// database is right, or their checkpoints are reset. A job starts over.
 //
 // Events that the database has recorded are deduplicated, even after "tenure checkpoint reset".
 // docs/runbooks/database-restored.md lists what happens after each kind of restore, and docs/operations/replay.md shows

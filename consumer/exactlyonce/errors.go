@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -81,6 +82,8 @@ func causeOf(err error) cause {
 	switch code := codeOf(err); {
 	case isAbortedCopy(err):
 		// Its code is that of a timeout, but the function's row is at fault.
+	case isOnSoundConnection(err):
+		by = causeOfCode(code[:2])
 	case code != "":
 		by = causeOfCode(code)
 	case isTimeout(err), isConnectionError(err):
@@ -154,6 +157,18 @@ const (
 func isAbortedCopy(err error) bool {
 	response, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && response.Code == queryCanceled && response.Routine == "CopyGetData"
+}
+
+// isOnSoundConnection reports whether an error only shares its SQLSTATE with that of a stale connection. Postgres also
+// uses these two for values, such as NaN in place of an integer, or a network with bits beyond its mask.
+func isOnSoundConnection(err error) bool {
+	response, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return false
+	}
+
+	return (response.Code == "0A000" && response.Routine != "RevalidateCachedQuery") ||
+		(response.Code == "22P03" && !strings.Contains(response.Where, "COPY"))
 }
 
 // codeOf returns the SQLSTATE of an error, or "". Postgres drivers have this method in common.

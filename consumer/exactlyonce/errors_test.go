@@ -211,6 +211,26 @@ func TestErrors_ClassDependsOnlyOnError(t *testing.T) {
 	}
 }
 
+// Postgres uses two SQLSTATEs both for a stale connection and for a bad value. Only the first overrules the function.
+func TestErrors_BadValueKeepsItsMarkAndConnection(t *testing.T) {
+	t.Parallel()
+
+	notANumber := &pgconn.PgError{Code: "0A000", Routine: "numeric_int8_opt_error"}
+	hostBits := &pgconn.PgError{Code: "22P03", Routine: "network_recv", Where: "unnamed portal parameter $1"}
+	require.Equal(t, byFunction, causeOf(tenure.Permanent(notANumber)))
+	require.Equal(t, byFunction, causeOf(tenure.Permanent(hostBits)))
+
+	// Without a mark, each is like the rest of its class.
+	require.Equal(t, byDatabase, causeOf(notANumber))
+	require.Equal(t, byFunction, causeOf(hostBits))
+
+	// After a migration, a function that marks all errors must not skip good events.
+	stalePlan := &pgconn.PgError{Code: "0A000", Routine: "RevalidateCachedQuery"}
+	staleType := &pgconn.PgError{Code: "22P03", Where: "COPY effects, line 1, column event"}
+	require.Equal(t, byConnection, causeOf(tenure.Permanent(stalePlan)))
+	require.Equal(t, byConnection, causeOf(tenure.Permanent(staleType)))
+}
+
 // The function's delay is not cut short by an immediate retry, and reaches the consumer.
 func TestErrors_RequestedDelayIsPreserved(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {

@@ -1,14 +1,14 @@
 -- The record of package exactlyonce: which events of a stream, and which parts of a job, this database has
 -- applied. This is a single idempotent statement. It creates the tables in the first schema of the
 -- search_path. The service needs USAGE on that schema, and SELECT, INSERT, UPDATE and DELETE on the tables.
-do $tenure$ declare found_version text; begin
+do $tenure$ declare found_version int; begin
 	-- Leave the tables of another version as they are.
 	if to_regclass('tenure_identity') is not null then
 		if not exists (select from tenure_identity) then
 			insert into tenure_identity default values on conflict do nothing;
 		end if;
-		select coalesce(to_jsonb(i) ->> 'version', '0') into found_version from tenure_identity i;
-		if found_version <> '1' then
+		select version into found_version from tenure_identity;
+		if found_version <> 1 then
 			raise 'the tenure_ tables have version %, but this release of Tenure needs version 1', found_version
 				using errcode = 'TN001';
 		end if;

@@ -425,6 +425,30 @@ func TestTakeOver_OtherUserNeedsSignalRole(t *testing.T) {
 	w.requireEffects(1)
 }
 
+// All processes log in as one user, whose default role owns the tables. That role may not terminate their backends.
+func TestTakeOver_TerminatesAfterSetRole(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, pgxClient)
+	w.exec(Schema)
+
+	user := "user_" + w.name
+	owner := "owner_" + w.name
+	w.exec(`create role ` + owner + `; create role ` + user + ` login in role ` + owner + `;
+		alter role ` + user + ` set role = '` + owner + `'; grant all on all tables in schema public to ` + owner + `;
+		grant usage on sequence effects_id_seq to ` + owner)
+
+	former := w.startAt("former", w.urlAs(user))
+	next := w.pgxLedger(w.openPgx(w.urlAs(user)), "0", insertBatch)
+
+	// The former owner is paused in its transaction, which the takeover ends.
+	resume := former.pauseBeforeCommit(0)
+	require.NoError(t, next.beginEpoch(t.Context()))
+	require.NoError(t, next.Apply(timeoutContext(t), span(0, 0)))
+
+	_ = resume()
+	w.requireEffects(1)
+}
+
 // queueVacuum starts a VACUUM FULL, and returns once it waits for an open transaction. All later statements on the
 // table then wait for the VACUUM.
 func (w *world) queueVacuum(table string) (wait func() error) {

@@ -38,6 +38,9 @@ A call that returns an error or panics is retried in the same process, with expo
 	tenure.Transient, RetryAfter  no                     never
 	tenure.Permanent              yes                    immediately
 
+While Options.Check fails, and until it has passed for a minute, the first row is transient too. That ends after ten
+minutes, so that a job with a wrong password still fails.
+
 Joined errors are transient if any of them is, and permanent only if all are. A call that exceeds Options.StallLimit
 fails with the class of its error, which is unclassified for nil. [Part].Attempt is the number of the current attempt.
 
@@ -60,8 +63,8 @@ set Options.Check. Without it, one broken machine fails many parts, because that
 errors are transient, it keeps its parts, and the job does not end. Nor does the job end if one part's call hangs in
 every process, and ignores its context.
 
-A check needs up to 10 s to notice, and a process that is alone works even if its check fails. So if MaxAttempts is low,
-also mark the errors of an outage as transient.
+A check needs up to 15 s to notice a fault, and excuses errors for only ten minutes. So if MaxAttempts is low, or an
+outage can last longer, also mark its errors as transient.
 
 # Choosing parts
 

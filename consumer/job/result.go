@@ -14,6 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // Error lists the permanently failed parts. All other parts are done. See [Options].RetryFailed.
@@ -78,6 +79,11 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	group := records.NewReader(j.group)
 	if _, err := group.Read(ctx); err != nil {
 		return status{}, fmt.Errorf("read which parts are done: %w", err)
+	}
+
+	// A job reads this before it joins, and might then retry parts in a group that it must leave alone.
+	if group.LaterFormat != nil {
+		return status{}, group.LaterFormat
 	}
 
 	parts := j.addParts(group.Controls.Partitions)
@@ -237,7 +243,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 // concludeAfterStop repeats the checks that the member makes before a job ends.
 func (j *Job) concludeAfterStop(ctx context.Context, records *groups.Store) error {
 	ids, err := j.list(ctx, records)
-	if err != nil || slices.ContainsFunc(ids, isInvalidID) {
+	if err != nil || slices.ContainsFunc(ids, validate.IsInvalidID) {
 		return err
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/redact"
 	"github.com/tenure-go/tenure/internal/retry"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // What happens to a part next depends only on its record in etcd (groups.Attempts). So the same rules apply whether the
@@ -207,4 +208,4 @@ func lastError(attempts groups.Attempts) string {
 }
 
 // errorText returns the text of an error for a record.
-func errorText(err error) string { return redact.Short(err.Error(), maxErrorText) }
+func errorText(err error) string { return shell.DropTruncated(redact.Short(err.Error(), maxErrorText)) }

@@ -227,6 +227,39 @@ func TestFailure_CorruptCheckpointFailsPart(t *testing.T) {
 	})
 }
 
+// A later version can continue the part, so this one must not record that it has failed.
+func TestFailure_CheckpointOfLaterFormatEndsProcess(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		f.put("checkpoint/0", `{"cursor":[7],"format":2}`)
+
+		var count tally
+		err := f.start("a", count.handler()).result()
+
+		require.ErrorIs(t, err, tenure.ErrLaterFormat)
+		require.Empty(t, count.all())
+
+		result, err := f.client.Get(t.Context(), f.key("control/finished/0"))
+		require.NoError(t, err)
+		require.Empty(t, result.Kvs)
+	})
+}
+
+func TestRetryFailed_LeavesGroupOfLaterFormatAlone(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		f.put("control/kind", `{"kind":"job","format":2}`)
+		f.put("control/partitions", `{"partitions":["0"]}`)
+		f.put("control/finished/0", `{"failed":true,"error":"no bank account"}`)
+
+		var count tally
+		err := f.start("a", count.handler(), func(o *Options) { o.RetryFailed = true }).result()
+		require.ErrorIs(t, err, tenure.ErrLaterFormat)
+
+		result, err := f.client.Get(t.Context(), f.key("control/finished/0"))
+		require.NoError(t, err)
+		require.Len(t, result.Kvs, 1)
+	})
+}
+
 // The stall limit applies to each call, and not to a part. Calls that exceed it count as attempts.
 func TestStallLimit_AppliesToEachCall(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {

@@ -12,7 +12,7 @@
 // [github.com/tenure-go/tenure/consumer/consumertest.Stream]. A replica can run anything that takes an etcd client: a
 // consumer with any kind of handler, a balancer, a job, a store or a lock.
 //
-// Replicas log to standard error by default, and a crash causes dozens of warnings. To see those only if the test
+// Replicas log to slog.Default() by default, and a crash causes dozens of warnings. To see those only if the test
 // fails, set the Logger in the program's options to one from go.uber.org/zap/zaptest. The package cannot stop etcd or
 // make it slow.
 //

@@ -2,17 +2,20 @@ package etcdenv_test
 
 import (
 	"context"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -94,6 +97,41 @@ func TestConnect_VariablesAreLockDefaults(t *testing.T) {
 		requireRecord(t, etcd, "/defaults", 47, "pod-1")
 		return nil
 	}, nil))
+}
+
+func TestConnect_LoggerServesUsersOfClient(t *testing.T) {
+	t.Parallel()
+
+	core, logs := observer.New(zap.InfoLevel)
+	etcd, err := etcdenv.Connect(t.Context(), &etcdenv.Options{LookupEnv: deployment().lookup, Logger: zap.New(core)})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = etcd.Close() })
+
+	// A store and a lock each log their lease.
+	logs.TakeAll()
+	store, err := etcdstore.New(t.Context(), etcd, nil)
+	require.NoError(t, err)
+	require.NoError(t, store.Close(t.Context()))
+	require.NotEmpty(t, logs.TakeAll())
+
+	idle := func(context.Context, *lease.Lock) error { return nil }
+	require.NoError(t, lease.WithLock(t.Context(), etcd, "/logged", idle, nil))
+	require.NotEmpty(t, logs.FilterField(zap.String("key", "/logged")).All())
+
+	// A member of any kind logs that it has joined, unless it has its own logger.
+	for kind, create := range runners {
+		for _, own := range []*zap.Logger{nil, zap.NewNop()} {
+			logs.TakeAll()
+
+			ctx, stop := context.WithCancel(t.Context())
+			group := tenure.NewGroup(kind, strconv.FormatBool(own == nil))
+			member, err := create(etcd, group, stop, balancer.Options{Logger: own})
+			require.NoError(t, err)
+
+			_ = member.Run(ctx) // It may not drain within 10 ms.
+			require.Equal(t, own == nil, logs.FilterMessage("joined the group").Len() > 0, kind)
+		}
+	}
 }
 
 // deployment returns an environment that sets every default.

@@ -44,5 +44,7 @@ variable. [SettingsOf] returns the values.
 	TENURE_ADDRESS        a member's Address: where other processes reach it, such as 10.0.0.7:8080
 	TENURE_TTL            LeaseTTL, in whole seconds, such as 15s
 	TENURE_DRAIN_TIMEOUT  DrainTimeout, such as 25s
+
+The client carries [Options].Logger in the same way.
 */
 package etcdenv

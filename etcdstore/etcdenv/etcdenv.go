@@ -22,7 +22,8 @@ import (
 // Options configures [Connect].
 type Options struct {
 	// Logger logs why Connect is waiting, endpoint changes, rejections by etcd, and an expiring client certificate.
-	// It is not passed on to members. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
+	// It is also the default logger of everything that is created with the client. Defaults to warnings and errors in
+	// [log/slog.Default]; [zap.NewNop] turns them off. See also [tenure.LoggerFromSlog].
 	Logger *zap.Logger
 
 	// LookupEnv returns the value of a variable. Defaults to [os.LookupEnv].
@@ -57,6 +58,7 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 		return nil, fmt.Errorf("etcdenv: %w", err)
 	}
 
+	deployment.Logger = filled.Logger
 	settings.Prefix = deployment.Prefix
 	settings.Values = defaults.ForClient(context.Background(), deployment)
 
@@ -99,7 +101,13 @@ type Settings struct {
 // SettingsOf returns the settings that [Connect] read for a client, for example to put a lock's key under the prefix.
 // For any other client, it returns the defaults.
 func SettingsOf(client *clientv3.Client) Settings {
-	settings := Settings(defaults.OfClient(client))
-	settings.Prefix = cmp.Or(settings.Prefix, record.DefaultPrefix)
-	return settings
+	deployment := defaults.OfClient(client)
+
+	return Settings{
+		Prefix:       cmp.Or(deployment.Prefix, record.DefaultPrefix),
+		OwnerID:      deployment.OwnerID,
+		Address:      deployment.Address,
+		LeaseTTL:     deployment.LeaseTTL,
+		DrainTimeout: deployment.DrainTimeout,
+	}
 }

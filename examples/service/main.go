@@ -37,7 +37,7 @@ func main() {
 
 // run returns when ctx is canceled, the current calls have returned, and their checkpoints are stored.
 func run(ctx context.Context) error {
-	var logger *zap.Logger // nil writes warnings and errors as text
+	var logger *zap.Logger // nil writes warnings and errors to slog.Default()
 	if os.Getenv("TENURE_LOG_FORMAT") == "json" {
 		logger = zap.Must(zap.NewProduction(zap.AddStacktrace(zap.PanicLevel)))
 	}
@@ -58,14 +58,14 @@ func run(ctx context.Context) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	// Prefix, owner ID, TTL and drain timeout come from the environment, with the client.
+	// The client carries the logger, and the environment's prefix, owner ID, TTL and drain timeout.
 	source := consumer.Source{
 		Group:      tenure.NewGroup("shop", "orders"),
 		Partitions: balancer.Fixed("0", "1", "2", "3", "4", "5"),
 	}
 	stream := consumer.Poll(source, time.Second, fetch)
 	c, err := consumer.New(etcd, stream, consumer.Each(handle), &consumer.Options{
-		Options: balancer.Options{Logger: logger, Check: check},
+		Options: balancer.Options{Check: check},
 	})
 	if err != nil {
 		return err

@@ -13,3 +13,5 @@ fleet:
   connectionStringSecret: "" # It reads no event hub.
 monitor:
   enabled: false # Each etcd needs only one.
+networkPolicy:
+  enabled: true # Only the namespace "monitoring" can read the metrics, which name the partitions.

@@ -349,6 +349,7 @@ func (f *fixture) startProgram(path string, arguments ...string) *process {
 	command.Stderr = &p.stderr
 	command.Env = append([]string{
 		"TENURE_ENDPOINTS=" + etcdtest.Shared()[0], "TENURE_PREFIX=" + f.prefix, "SSL_CERT_FILE=" + f.caFile,
+		"AZURE_TOKEN_CREDENTIALS=EnvironmentCredential", // Unless f.env has an identity, no command finds the machine's.
 	}, f.env...)
 	require.NoError(f.t, command.Start())
 

@@ -197,7 +197,30 @@ func TestFailover_PlannedOneRepeatsAndLosesNothing(t *testing.T) {
 	f.requireOnceInOrder()
 }
 
-// This follows the advice in the documentation of package eventhubs.
+func TestFailover_ForcedOnePausesRunningConsumer(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, hubsim.Options{Partitions: 1, Events: 100})
+	f.hub.Promote(0)
+
+	m := f.join(program{})
+	m.awaitHandled(100)
+
+	// The new region lacks 10 events. It has 30 new ones when the SDK reconnects, or soon after.
+	f.hub.Promote(10)
+	f.hub.Append("0", 30)
+
+	m.awaitWarning("gone back to sequence number 89")
+	m.await("the partition is released", func() bool {
+		words := strings.Fields(strings.Join(f.run("partition", "list", f.group, "-o", "json"), ""))
+		return strings.Contains(strings.Join(words, ""), `"owner_id":""`)
+	})
+
+	// The operator does what the reason says.
+	f.run("checkpoint", "truncate", f.group, "0", "--after", "89")
+	f.run("partition", "resume", f.group, "0")
+	m.awaitHandled(100 + 30)
+}
+
 func TestFailover_ResetAfterForcedOneMissesNothing(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, hubsim.Options{Partitions: 1, Events: 50})

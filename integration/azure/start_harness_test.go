@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -146,6 +147,12 @@ func (g *gateway) claim(f *fixture, partition string) bool {
 func (g *gateway) requireStart(f *fixture, partition string, want int64) {
 	g.t.Helper()
 	require.True(g.t, g.claim(f, partition), &g.stderr)
+	require.Equal(g.t, want, g.start(f, partition), "partition %s", partition)
+}
+
+// start returns the sequence number of a partition's checkpoint, as the gateway lists it.
+func (g *gateway) start(f *fixture, partition string) int64 {
+	g.t.Helper()
 
 	group := f.parsedGroup()
 	stored, err := g.store.ListCheckpoints(g.t.Context(), group.Namespace, group.Stream, group.Name, nil)
@@ -153,7 +160,18 @@ func (g *gateway) requireStart(f *fixture, partition string, want int64) {
 
 	i := slices.IndexFunc(stored, func(c azeventhubs.Checkpoint) bool { return c.PartitionID == partition })
 	require.NotEqual(g.t, -1, i, "partition %s has no checkpoint", partition)
-	require.Equal(g.t, want, *stored[i].SequenceNumber, "partition %s", partition)
+
+	return *stored[i].SequenceNumber
+}
+
+// checkpoint writes the checkpoint of event n.
+func (g *gateway) checkpoint(f *fixture, partition string, n int64) error {
+	group := f.parsedGroup()
+
+	return g.store.SetCheckpoint(g.t.Context(), azeventhubs.Checkpoint{
+		FullyQualifiedNamespace: group.Namespace, EventHubName: group.Stream, ConsumerGroup: group.Name,
+		PartitionID: partition, SequenceNumber: &n, Offset: new(strconv.FormatInt(100*n, 10)),
+	}, nil)
 }
 
 // whyUnready returns the response of /readyz, or "" if the gateway is ready.

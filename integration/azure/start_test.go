@@ -38,15 +38,11 @@ func TestStartLatest_IdentityStartsTwoHubs(t *testing.T) {
 	g.requireStart(a, "0", 9)
 	g.requireStart(b, "3", 9)
 
-	// An added partition starts at its first event, and an original one still at its latest.
+	// An added partition starts at its first event, and the original ones where the group has started.
 	a.hub.Grow(5)
 	a.hub.Append("4", 7)
 	g.requireStart(a, "4", -1)
-
-	// Azure closes idle connections. A claim may fail because of that, and is repeated in the next round.
-	a.hub.DropConnections()
-	a.await("the claim succeeds", func() bool { return g.claim(a, "1") })
-	a.requireCheckpoints(9, 9, -1)
+	a.requireCheckpoints(9, 9, 9, 9, -1)
 	require.Empty(t, g.whyUnready())
 }
 
@@ -93,29 +89,73 @@ func TestStartLatest_OnlyNewGroupNeedsIdentity(t *testing.T) {
 	require.Contains(t, g.whyUnready(), "--start latest cannot read "+fresh.front.AzureName)
 }
 
-func TestStartLatest_ListedPartitionWithoutCredentialFailsProbe(t *testing.T) {
+func TestStartLatest_OneGatewayStartsAllPartitions(t *testing.T) {
 	t.Parallel()
 	f := newOldHub(t)
-	good := f.startGateway(startLatest)
-	good.requireStart(f, "0", 9)
 
+	// A gateway without a credential cannot start the group.
+	withCredential := f.env
 	f.env = noIdentity()
 	bad := f.startGateway(startLatest)
 	require.False(t, bad.claim(f, "1"))
 	require.NotEmpty(t, bad.whyUnready())
 
-	// Another gateway starts the partition.
-	good.requireStart(f, "1", 9)
+	// Another gateway starts it with its first claim.
+	f.env = withCredential
+	f.startGateway(startLatest).requireStart(f, "0", 9)
 	f.await("the gateway is ready", func() bool { return bad.whyUnready() == "" })
 
-	// The operator starts the next two with one command, after more events have arrived.
-	require.False(t, bad.claim(f, "2"))
-	require.False(t, bad.claim(f, "3"))
+	// Partitions that are claimed later neither skip nor replay events, with or without the flag.
 	f.hub.Append("", 20)
-	bad.followAdvice(f)
+	bad.requireStart(f, "1", 9)
+	f.startGateway().requireStart(f, "2", 9)
+}
 
-	bad.requireStart(f, "2", 9)
-	bad.requireStart(f, "3", 9)
+// The owner has started at a position that etcd does not know, and may not have handled the events since.
+func TestStartLatest_IsTooLateOnceClientReads(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+
+	require.True(t, f.startGateway("--start=program").claim(f, "0"))
+	f.startGateway(startLatest).requireStart(f, "0", -1)
+}
+
+func TestGateway_IdentityFindsRecreatedHub(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.useIdentity(hubsim.ManagedIdentity(t))
+	f.startIfNew("latest").lines()
+
+	f.hub.Recreate(4)
+	f.hub.Append("0", 30)
+
+	// No request waits for the hub, so a reader starts at the deleted hub's checkpoint, and stores its own.
+	f.network.Cut()
+	g := f.startGateway()
+	g.requireStart(f, "0", 9)
+
+	require.NoError(t, g.checkpoint(f, "0", 12))
+
+	// Once the hub has responded, the next reader starts at its first event nevertheless.
+	f.network.Heal(faultproxy.DeliverHeld)
+	f.await("the gateway lists the new hub's start", func() bool { return g.start(f, "0") == -1 })
+	require.ErrorContains(t, g.checkpoint(f, "0", 13), "ConditionNotMet")
+}
+
+func TestGateway_WithoutIdentityLeavesHubAlone(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.useIdentity(hubsim.Identity{Env: noIdentity()})
+
+	g := f.startGateway("--start=earliest", "--log-level=debug")
+	g.requireStart(f, "0", -1)
+	f.await("it has looked for an identity", func() bool {
+		return strings.Contains(g.stderr.String(), "cannot be read with an Azure identity")
+	})
+
+	require.Zero(t, f.front.Connections())
+	require.NotContains(t, g.stderr.String(), "will retry")
+	require.Empty(t, g.whyUnready())
 }
 
 // The hub reports its partitions, but not their last events. With a list, --if-new would succeed without any effect.
@@ -210,6 +250,7 @@ func TestResetIfNew_RerunSkipsNothing(t *testing.T) {
 	f.hub.Grow(5)
 	f.hub.Append("", 50)
 	f.start(deploy...).requireExit(0, "nothing was changed: "+f.group+" is not new, and 4 partitions have a checkpoint")
+	require.Equal(t, connections, f.front.Connections())
 
 	// The next deployment meets a running fleet.
 	g := f.startGateway(startLatest)
@@ -218,7 +259,6 @@ func TestResetIfNew_RerunSkipsNothing(t *testing.T) {
 	f.run(deploy...)
 
 	f.requireCheckpoints(9, 9, 9, 9, -1)
-	require.Equal(t, connections, f.front.Connections())
 }
 
 func TestResetIfNew_FirstMemberReadsAddedPartition(t *testing.T) {
@@ -299,7 +339,7 @@ func TestResetIfNew_RefusesWhileClientOwnsPartition(t *testing.T) {
 	t.Parallel()
 	f := newOldHub(t)
 
-	require.True(t, f.startGateway().claim(f, "2"))
+	require.True(t, f.startGateway("--start=program").claim(f, "2"))
 	f.startIfNew("latest").requireExit(exitFailure, `partition is owned: "2"`)
 	f.requireCheckpoints()
 }

@@ -88,7 +88,10 @@ func TestAllocations(t *testing.T) {
 	})
 
 	t.Logf("claim %.1f, checkpoint %.1f, ownership %.1f", median(claims), median(checkpoints), median(listed))
-	assert.LessOrEqual(t, median(claims), 58.0, "per claim, in a batch of 1,024")
+
+	// A new claim includes the compare and the read of its partition's pause, which keep it from starting over after a
+	// loss of etcd's data.
+	assert.LessOrEqual(t, median(claims), 80.0, "per claim, in a batch of 1,024")
 	assert.LessOrEqual(t, median(checkpoints), 48.0, "per checkpoint, 64 callers")
 	assert.LessOrEqual(t, median(listed), 22.0, "per ownership, in a list of 1,024")
 }

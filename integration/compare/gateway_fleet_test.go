@@ -70,7 +70,9 @@ func (f *blobFleet) start(n int) float64 {
 }
 
 func (f *blobFleet) startProcess() {
-	serve := []string{"serve", "--endpoints", strings.Join(f.bench.etcd.endpoints, ","), "--log-level", "warn"}
+	serve := []string{
+		"serve", "--endpoints", strings.Join(f.bench.etcd.endpoints, ","), "--log-level", "warn", "--start", "program",
+	}
 	if f.setup != gatewayWithoutIDs {
 		serve = append(serve, "--partitions", strconv.Itoa(f.partitions))
 	}

@@ -52,13 +52,22 @@ type report struct {
 
 func (c *consumer) String() string { return c.name }
 
-// serve starts a client as the child of a gateway, or by itself in a fleet on Azurite.
+// serve starts a client as the child of a gateway, or by itself in a fleet on Azurite. The gateway stores no start
+// position, so the client starts as it would on Blob storage.
 func (f *fleet) serve(name string, of client, env ...string) *consumer {
 	f.t.Helper()
 	if f.store == onAzurite {
 		return f.launch(name, of.command(f.t), env...)
 	}
-	return f.launch(name, append([]string{tenurebin.Path(f.t), "serve", "--"}, of.command(f.t)...), env...)
+	return f.serveWith([]string{"--start", "program"}, name, of, env...)
+}
+
+// serveWith starts a client as the child of a gateway with these flags.
+func (f *fleet) serveWith(flags []string, name string, of client, env ...string) *consumer {
+	f.t.Helper()
+	command := slices.Concat([]string{tenurebin.Path(f.t), "serve"}, flags, []string{"--"}, of.command(f.t))
+
+	return f.launch(name, command, env...)
 }
 
 // sidecarCommand returns the command of a new sidecar, and its connection string.
@@ -68,7 +77,9 @@ func sidecarCommand(t *testing.T) (command []string, account string) {
 	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
 	require.NoError(t, os.WriteFile(keyFile, []byte(key), 0o600))
 
-	command = []string{tenurebin.Path(t), "serve", "--blob-listen", address, "--account-key-file", keyFile}
+	command = []string{
+		tenurebin.Path(t), "serve", "--start", "program", "--blob-listen", address, "--account-key-file", keyFile,
+	}
 	account = "DefaultEndpointsProtocol=http;AccountName=tenure;AccountKey=" + key +
 		";BlobEndpoint=http://" + address + "/tenure"
 

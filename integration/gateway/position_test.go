@@ -59,6 +59,38 @@ func TestCheckpoint_ClientStartsAtResetOrImportedPosition(t *testing.T) {
 	})
 }
 
+// The client has the SDK's default start position, which is the latest event, and its gateway has no --start.
+func TestRestart_QuietPartitionSkipsNoEvents(t *testing.T) {
+	t.Parallel()
+	forEachClient(t, func(t *testing.T, client client) {
+		t.Helper()
+
+		// The group is established, but partition 1 has never had an event, and so has no checkpoint.
+		f := newFleetAt(t, hubsim.Options{Partitions: 2})
+		f.start = "latest"
+		f.hub.Append("0", 1)
+
+		group := f.group().String()
+		imported := `{"group":"` + group + `","partition":"0","sequence_number":0}`
+		out, err := f.runCheckpoint(imported, "import", group, "-", "--source", "eventhubs")
+		require.NoError(t, err, out)
+
+		// The client handles the events of partition 0, and is stopped.
+		f.hub.Append("0", 4)
+		before := f.serveWith(nil, "before", client)
+		before.awaitEvent("checkpointed", 4, "0")
+		before.stop()
+
+		// Both partitions get events during the restart.
+		f.appendToEach(5)
+		after := f.serveWith(nil, "after", client)
+		after.awaitEvent("checkpointed", 9, "0")
+		after.awaitEvent("checkpointed", 4, "1")
+
+		f.verifyOutcome([]string{"1-9", "0-4"})
+	})
+}
+
 // runCheckpoint runs "tenure checkpoint", and returns its output.
 func (f *fleet) runCheckpoint(input string, args ...string) (string, error) {
 	f.t.Helper()

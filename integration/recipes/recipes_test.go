@@ -4,6 +4,8 @@ package recipes_test
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -47,6 +49,32 @@ func (s *service) pollTenant(ctx context.Context, p *balancer.Partition) error {
 		case <-time.After(10 * time.Second):
 		}
 	}
+}
+
+func (s *service) pollOnSchedule(ctx context.Context, p *balancer.Partition) error {
+	const interval = 5 * time.Minute
+
+	// Each tenant has its own moment in the interval, which is the same on every pod.
+	hash := sha256.Sum256([]byte(p.ID()))
+	phase := time.Duration(binary.BigEndian.Uint32(hash[:])) * time.Millisecond % interval
+
+	for ctx.Err() == nil {
+		due := time.Now().Add(-phase).Truncate(interval).Add(phase) // the latest such moment
+		if due.Unix() > p.Position().SequenceNumber() {
+			if err := s.poll(p.Owned(), p.ID()); err != nil {
+				return err
+			}
+
+			p.Mark(tenure.At(due.Unix()))
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Until(due.Add(interval))):
+		}
+	}
+
+	return nil
 }
 
 func (s *service) followSettings(ctx context.Context, p *balancer.Partition) error {

@@ -67,6 +67,8 @@ func generate(seed uint64) scenario {
 	g.s.Options.PageSize = maybe(g, 2, 1, 1, 2)
 	g.s.Options.InboxSize = maybe(g, 4, 1)
 
+	g.addLoss()
+
 	return g.s
 }
 

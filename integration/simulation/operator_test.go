@@ -44,6 +44,12 @@ func (g *group) setControl(kind groups.ControlKind, name, owner string) {
 }
 
 func (g *group) removeControl(kind groups.ControlKind, name string) {
+	if kind == groups.Pause {
+		p := g.partition(name)
+		p.trail.resumedAt = never
+		defer func() { p.trail.resumedAt = g.w.now() }()
+	}
+
 	g.w.insist(func() bool {
 		return g.w.operate(func(ctx context.Context) error {
 			return admin.RemoveControl(ctx, g.w.operator, g.id, kind, name)
@@ -63,6 +69,8 @@ func control(kind groups.ControlKind) action {
 		switch kind {
 		case groups.Pause:
 			name = p.id
+			p.trail.pauses++
+			defer func() { p.trail.pauses-- }()
 		case groups.Pin:
 			name, owner = p.id, target.name
 		default:
@@ -224,8 +232,17 @@ func (w *world) retry(s step) {
 	case since == nil:
 	case p.log != nil:
 		w.printPlan(s)
-		c, wasDelayed := edit.Retry(since, p.request(since))
-		if wasDelayed && p.rewrite(since, c) {
+
+		// The operator adds --allow-skips where the command advises it.
+		allowSkips := 0
+		if since.Failures[p.id].IsAtSkipLimit() {
+			allowSkips = 3
+		}
+
+		c, isEdited := edit.Retry(since, p.request(since), allowSkips)
+		p.log.allowedSkips = max(p.log.allowedSkips, c.State.SkipLimit)
+
+		if isEdited && p.rewrite(since, c) {
 			p.log.endDelays()
 		}
 

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/tenure-go/tenure/balancer"
@@ -16,6 +17,8 @@ type recorded struct {
 	g        *group
 	recorder *checker.Recorder
 	reports  map[string][]testmember.Report
+
+	earlier *checker.Recording // what was recorded before etcd came back empty, or nil
 
 	poisons   map[string]*fault        // by partition
 	handledAt map[string]time.Duration // by partition
@@ -36,6 +39,16 @@ func newRecorded(g *group) *recorded {
 	})
 
 	return r
+}
+
+// beginHistory begins a second history after a revision of an empty etcd. Package checker relies on rising revisions.
+func (r *recorded) beginHistory(revision int64) {
+	w := r.g.w
+	w.unlocked(r.recorder.Stop)
+
+	r.earlier = new(r.recording())
+	r.reports = make(map[string][]testmember.Report)
+	r.recorder = checker.RecordFrom(w.client, "", revision, w.now, func([]checker.Change) {})
 }
 
 func (r *recorded) addPartition(*partition)                          {}
@@ -164,6 +177,35 @@ func (r *recorded) endInput() {
 }
 
 func (r *recorded) checkHistory() {
+	switch {
+	case r.g.spec.Kind == kindCallers:
+		r.storeIsLinearizable(r.recording())
+
+	case r.earlier == nil:
+		r.handlersKeepGuarantees(r.recording())
+
+	default:
+		// The loss may come before a partition's first event. The second history begins with checkpoints that no owner has
+		// written in it, and lacks the events before them. The rules for a loss check those checkpoints.
+		r.handlersKeepGuarantees(*r.earlier, checker.Handled)
+		r.handlersKeepGuarantees(r.recording(), r.checksThatLossBreaks()...)
+	}
+}
+
+// checksThatLossBreaks returns the checks that do not apply to the history of an empty etcd.
+func (r *recorded) checksThatLossBreaks() []string {
+	checks := []string{checker.Fenced, checker.NothingLost, checker.Linear}
+
+	wasOverruled := func(p *partition) bool { return p.lost != nil && p.lost.wasOverruledAt > 0 }
+	if r.g.w.excuses(limitFirstOnEmpty, slices.ContainsFunc(r.g.partitions, wasOverruled)) {
+		checks = append(checks, checker.Forward, checker.Covered, checker.PlannedMoves)
+	}
+
+	return checks
+}
+
+// recording returns the history of the current etcd.
+func (r *recorded) recording() checker.Recording {
 	g, w := r.g, r.g.w
 	recording := checker.Recording{
 		Partitions: harness.Partitions(len(g.partitions)), Reports: r.reports, TTL: w.leaseTTL(),
@@ -171,8 +213,7 @@ func (r *recorded) checkHistory() {
 	recording.Changes, recording.Gaps = r.recorder.Changes(g.prefix)
 
 	if g.spec.Kind == kindCallers {
-		r.storeIsLinearizable(recording)
-		return
+		return recording
 	}
 
 	recording.Revoked = make(map[string][]checker.Interval)
@@ -189,7 +230,7 @@ func (r *recorded) checkHistory() {
 		recording.Drain = w.drainTimeout() + time.Second
 	}
 
-	r.handlersKeepGuarantees(recording)
+	return recording
 }
 
 func intervalsOf(all spans) (intervals []checker.Interval) {

@@ -72,8 +72,9 @@ func (p *part) partAttemptsAreLimited(c *call) {
 	c.expectf(!isPermanent && len(attempts) < c.by.program.maxAttempts(), "it follows %d attempts", len(attempts))
 }
 
-// A part fails only after a permanent error or MaxAttempts failures. Transient errors are none. A crash or a fault of
-// etcd can cost an attempt even before its call begins, and can lose the step that has refreshed the attempts.
+// A part fails only after a permanent error or MaxAttempts failures. Transient errors are none, nor are those of an
+// unhealthy member, see mustExcuse. A crash or a fault of etcd can cost an attempt even before its call begins, and can
+// lose the step that has refreshed the attempts.
 func (p *part) partsFailOnlyAfterAttempts() {
 	w, tries := p.world(), p.tries
 

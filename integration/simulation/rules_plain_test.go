@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
@@ -9,8 +10,9 @@ import (
 // The rules for plain handlers and for the store. The tests with real processes apply the same checks.
 
 // G1 to G5 hold for plain handlers, and their transactions are linearizable. Package checker names each part of that.
-func (r *recorded) handlersKeepGuarantees(recording checker.Recording) {
+func (r *recorded) handlersKeepGuarantees(recording checker.Recording, except ...string) {
 	_, found := checker.Check(recording)
+	found = filter(found, func(v checker.Violation) bool { return !slices.Contains(except, v.Check) })
 	r.g.expectf(len(found) == 0, "%v", found)
 }
 

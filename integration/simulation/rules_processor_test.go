@@ -14,7 +14,8 @@ import (
 // A processor without a rival never has to close a reader: no listing, claim or checkpoint says that the partition is
 // lost. The write of a rival may reach the model after the result that it has caused, so this is called later.
 func (pr *processor) readersCloseOnlyForRivals(p *partition, cause error) {
-	isExcused := pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute) || pr.m.mayBeUnaware()
+	isExcused := pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute) || pr.m.mayBeUnaware() ||
+		pr.w.excuses(limitLostReaders, p.group.wasEmptiedSince(pr.w.now()-2*time.Minute))
 	pr.m.expectf(isExcused, "it has lost %v: %v", p, cause)
 }
 
@@ -45,7 +46,8 @@ func (f *feed) checkpointsDoNotGoBack(before, after tenure.Position) {
 	by, last := f.writerOf(after), f.writerOf(before)
 	if by != nil && by.of != nil && (last == nil || last.of != by.of) {
 		isLeftOver := !after.HasSequenceNumber() && by.listedAt <= f.storedAt
-		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, isLeftOver),
+		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, isLeftOver) ||
+			f.p.wasLostWithEtcd(f.storedAt),
 			"%v follows %v", after, before)
 	}
 }

@@ -52,6 +52,7 @@ func actions() map[string]action {
 		"delete record": (*world).deleteRecord,
 		"lose leases":   (*world).loseLeases,
 		"restore etcd":  (*world).restoreEtcd,
+		"empty etcd":    (*world).emptyEtcd,
 
 		// The broker.
 		"outage of broker": (*world).brokerOutage,
@@ -98,6 +99,8 @@ func variantsOf(action string) []string {
 		return []string{"all", "replace"}
 	case "restore etcd":
 		return []string{"twice", "hasty"}
+	case "empty etcd":
+		return []string{"crash", "late", "replace"}
 	case "truncate":
 		return []string{"after outage", "with owner"}
 	case "reset":

@@ -36,6 +36,7 @@ type world struct {
 	scenario scenario
 	options  fleetOptions
 	etcd     *etcdsim.Etcd
+	empty    etcdsim.Snapshot
 	client   *clientv3.Client // without faults
 	operator *groups.Store
 	began    time.Time
@@ -122,6 +123,7 @@ func simulate(t *testing.T, s scenario, verbose int, end func(result)) result {
 		machines: make([]*process, maxMachines), rules: make(map[[1]uintptr]string),
 		result: result{Armed: make(tally), Excused: make(tally), Known: make(tally)},
 	}
+	w.empty = w.etcd.Snapshot()
 	w.client = w.etcd.Observer()
 
 	var err error

@@ -102,7 +102,8 @@ func TestOpen_RejectsInvalidSettings(t *testing.T) {
 		"localhost:": "has no port", "http://": "has no host", "": "has no host", ":2379": "has no host",
 		"::1:2379": "brackets", "[::1]": "has no port", "a 1:1": "is not an address",
 		"etcd://a:1": "neither http:// nor https://",
-		"unix:":      "names no file", "unix:@etcd": "names no file", "unixs://@etcd": "names no file",
+		"a:1/":       "more than a host and a port", "a:123790": "port above 65535", `"a:1"`: "quotation marks",
+		"unix:": "names no file", "unix:@etcd": "names no file", "unixs://@etcd": "names no file",
 	} {
 		_, err = open(t, connect.Settings{Endpoints: []string{"[::1]:1", endpoint}})
 		requireProblem(t, err, tenure.ErrInvalidArgument, words)

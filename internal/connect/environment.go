@@ -45,10 +45,12 @@ func (lookup Environment) Find(flag string) (name, value string) {
 	return "", ""
 }
 
-// SplitList splits a list at commas and line breaks.
+// SplitList splits a list at commas and line breaks. It trims the entries, and omits blank ones.
 func SplitList(text string) (values []string) {
 	for value := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(",\r\n", r) }) {
-		values = append(values, trim.Space(value))
+		if value = trim.Space(value); value != "" {
+			values = append(values, value)
+		}
 	}
 
 	return values

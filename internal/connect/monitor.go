@@ -43,6 +43,7 @@ type monitor struct {
 
 	reported         string       // what was last logged about other clusters
 	foreignEndpoints atomic.Int64 // see [ForeignEndpoints]
+	isStranded       atomic.Bool  // see [etcdrpc.Pinned]
 }
 
 func newMonitor(conn *Connection) *monitor {

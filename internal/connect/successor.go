@@ -40,7 +40,7 @@ func hasCluster(headers map[string]*pb.ResponseHeader, id uint64) bool {
 // while ours does not respond.
 //
 // That silence may be an outage, so it takes proof. Either the revision has jumped, as the documented restore makes it.
-// Or ours had only one node, as with "tenure dev", so that no other node can have kept its data. Records prove nothing:
+// Or the other cluster has the addresses of all our nodes, so that none can have kept its data. Records prove nothing:
 // a node that starts from its own backup has them too.
 func (m *monitor) followSuccessor(headers map[string]*pb.ResponseHeader) bool {
 	// An advertised address that the client has never used may be localhost, where any etcd can be running.
@@ -56,6 +56,8 @@ func (m *monitor) followSuccessor(headers map[string]*pb.ResponseHeader) bool {
 			reason = "it was restored from a snapshot"
 		case m.hadOnlyNodeAt(endpoint):
 			reason = "it has taken the address of the only node"
+		case m.hasReplacedEachNode(header.GetClusterId(), headers):
+			reason = "it has taken the address of each node"
 		default:
 			continue
 		}
@@ -100,6 +102,26 @@ func (m *monitor) hadOnlyNodeAt(endpoint string) bool {
 	return slices.Equal(m.voters, []uint64{node})
 }
 
+// hasReplacedEachNode reports whether a different node of another cluster responds at the address of each of ours.
+//
+// Behind one address for all nodes, that is never true, because an address stands for the one node that has last
+// responded there. If several addresses each lead to all nodes, a stray node may respond at all of them, but it is
+// only one.
+func (m *monitor) hasReplacedEachNode(cluster uint64, headers map[string]*pb.ResponseHeader) bool {
+	successors := make(map[uint64]uint64) // by the ID of our node
+
+	for _, endpoint := range slices.Sorted(maps.Keys(m.nodeAt)) {
+		node := m.nodeAt[endpoint]
+		if header := headers[endpoint]; header.GetClusterId() == cluster && slices.Contains(m.voters, node) {
+			successors[node] = header.GetMemberId()
+		}
+	}
+
+	different := slices.Compact(slices.Sorted(maps.Values(successors)))
+
+	return len(m.voters) > 0 && len(different) == len(m.voters)
+}
+
 // reportOthers logs the endpoints that lead to other clusters, whenever that changes. It omits advertised addresses
 // that the client does not use, because the operator has not chosen them.
 func (m *monitor) reportOthers(headers map[string]*pb.ResponseHeader, oursResponds bool) {
@@ -114,6 +136,7 @@ func (m *monitor) reportOthers(headers map[string]*pb.ResponseHeader, oursRespon
 	}
 
 	m.foreignEndpoints.Store(int64(len(others)))
+	m.isStranded.Store(len(others) > 0 && !oursResponds)
 
 	report := fmt.Sprint(others, oursResponds)
 	isNew := len(others) > 0 && report != m.reported
@@ -125,7 +148,7 @@ func (m *monitor) reportOthers(headers map[string]*pb.ResponseHeader, oursRespon
 		log.Error("etcd endpoints lead to another cluster, continuing with ours", zap.String("remedy", "see "+splitRunbook))
 	case isNew:
 		log.Error("only another etcd cluster responds, waiting for ours", zap.String("remedy",
-			"bring ours back, or restart this process if the other one replaces it: see "+splitRunbook))
+			"bring ours back; if it is lost, save the positions in this log before any restart: see "+splitRunbook))
 	}
 }
 

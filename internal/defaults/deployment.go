@@ -5,6 +5,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 )
 
 // Deployment holds the settings that an etcd client carries in its context. Everything created with that client uses
@@ -15,6 +16,7 @@ type Deployment struct {
 	Address      string
 	LeaseTTL     time.Duration
 	DrainTimeout time.Duration
+	Logger       *zap.Logger
 }
 
 type key struct{}

@@ -88,9 +88,9 @@ type EventLedger[E any] interface {
 // Record is what an [EventLedger] has recorded for one generation of a partition.
 type Record struct {
 	// ID identifies the destination, and must survive a restore from a backup. If it differs from the ID in the
-	// checkpoint, the consumer treats it as a different destination: it logs a warning and does not rewind. If you
-	// switch back to a previous destination, the consumer redelivers the events that this destination has lost, and
-	// those that were applied elsewhere in the meantime.
+	// checkpoint, the consumer treats it as a different destination: if events were applied before, the partition
+	// fails until its checkpoint is reset. If you switch back to a previous destination, the consumer redelivers the
+	// events that this destination has lost, and those that were applied elsewhere in the meantime.
 	ID string
 
 	// Generation is the stream generation of the events.

@@ -30,7 +30,7 @@ func Probe[T any](ctx context.Context, send func(context.Context) (T, error)) (T
 // client's own method needs an endpoint, whose node may be down or long gone, and opens a new connection.
 func Status(ctx context.Context, client *clientv3.Client) (*clientv3.StatusResponse, error) {
 	nodes := pb.NewMaintenanceClient(ConnectionOf(client))
-	status, err := Probe(ctx, func(ctx context.Context) (*pb.StatusResponse, error) {
+	status, err := Probe(WithoutMetadata(ctx), func(ctx context.Context) (*pb.StatusResponse, error) {
 		status, err := nodes.Status(ctx, &pb.StatusRequest{}, grpc.WaitForReady(true))
 
 		// A node that is cut off from the others responds quickly, but has missed their alarms. Wait for a copy.

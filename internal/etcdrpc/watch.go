@@ -49,7 +49,7 @@ func Watch(
 
 // streamFor returns a context that selects a watch stream: etcd's client keeps one per distinct outgoing metadata.
 func streamFor(ctx context.Context, client *clientv3.Client, attempt int) context.Context {
-	ctx = clientv3.WithRequireLeader(ctx)
+	ctx = RequireLeader(ctx)
 	if !HasPassword(client) {
 		return ctx
 	}

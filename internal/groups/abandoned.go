@@ -18,6 +18,8 @@ import (
 // member has stopped listing it, see [DroppedByAny]. Otherwise its last member has gone, as when all members of a zone
 // die, or a release lists too little. Both kinds leave the group's list, but the planner remembers the abandoned ones,
 // until a member lists them again or an operator accepts their loss.
+//
+// A partition whose checkpoint is imported before any member lists it needs the same care, and so is abandoned too.
 
 // ControlAbandoned is the kind of [Controls].Abandoned. Its head has no names, and a page has its number.
 const ControlAbandoned = "abandoned"
@@ -99,6 +101,12 @@ func without(ids, others []string) (left []string) {
 // those that are still in the list, because their member may be restarting. A partition that an operator has paused
 // needs no member, and is not among the latter.
 func (s *Snapshot) Abandoned() Abandoned {
+	// No member has run since an import, and none ever will if the group is for SDK clients.
+	hasList := s.ListWritten > 0 || s.Controls.Partitions != nil
+	if !hasList && s.Controls.Abandoned.Counted == 0 {
+		return Abandoned{}
+	}
+
 	dropped := DroppedByAny(s.Members)
 
 	inList := slices.DeleteFunc(LackedByAll(s.Members), func(id string) bool {
@@ -139,6 +147,10 @@ type abandonedHead struct {
 }
 
 func decodeAbandonedHead(value []byte) (abandonedHead, error) {
+	if err := record.CheckFormat(value); err != nil {
+		return abandonedHead{}, err
+	}
+
 	head, err := record.DecodeWith[abandonedHead]("partitions", value)
 	if err != nil {
 		return abandonedHead{}, err
@@ -225,13 +237,42 @@ func (p *Planner) SetAbandoned(ctx context.Context, view *Reader, next Abandoned
 //
 // Errors: [tenure.ErrCorruptRecord]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) ForgetAbandoned(ctx context.Context, group tenure.Group, ids []string) error {
+	ids = slices.Sorted(slices.Values(ids))
+	return s.editAbandoned(ctx, group, func(a Abandoned) Abandoned { return a.Without(ids) })
+}
+
+// AwaitMembers adds partitions that no member has listed yet to the record of abandoned ones. They do not count toward
+// a warning. It returns those for which the record has no room.
+//
+// Errors: those of [Store.ForgetAbandoned].
+func (s *Store) AwaitMembers(ctx context.Context, group tenure.Group, ids []string) (omitted []string, err error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+
+	ids = slices.Sorted(slices.Values(ids))
+	err = s.editAbandoned(ctx, group, func(a Abandoned) Abandoned {
+		added := without(ids, a.Partitions)
+		room := min(len(added), max(0, maxAbandoned-len(a.Partitions)))
+		omitted = added[room:]
+
+		next := a.With(added[:room])
+		next.Counted = a.Counted
+
+		return next
+	})
+
+	return omitted, err
+}
+
+// editAbandoned applies an edit to the record of abandoned partitions, and again if the record changes meanwhile.
+func (s *Store) editAbandoned(ctx context.Context, group tenure.Group, edit func(Abandoned) Abandoned) error {
 	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
-	ids = slices.Sorted(slices.Values(ids))
 	reader := paged.NewReader(s.Session, s.Session.Keys.Control(group, ControlAbandoned))
 
 	for pause := txn.NewBackoff(); ; {
@@ -244,7 +285,7 @@ func (s *Store) ForgetAbandoned(ctx context.Context, group tenure.Group, ids []s
 			return err
 		}
 
-		next := stored.abandoned.Without(ids)
+		next := edit(stored.abandoned)
 		if next.Equal(stored.abandoned) {
 			return nil
 		}

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -91,7 +92,7 @@ func (s *Store) revokeDeadPlanner(ctx context.Context, group tenure.Group, owner
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)
 	defer cancel()
 
-	if _, err := s.Session.Client.Revoke(ctx, clientv3.LeaseID(found.Lease)); err != nil {
+	if _, err := s.Session.Client.Revoke(etcdrpc.WithoutMetadata(ctx), clientv3.LeaseID(found.Lease)); err != nil {
 		s.Session.Log.Debug("lease of a dead planner not revoked", zap.Error(err))
 	}
 }

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -54,6 +55,10 @@ type kindValue struct {
 func encodeKind(kind Kind) string { return string(record.Encode(kindValue{Kind: kind})) }
 
 func decodeKind(value []byte) (Kind, error) {
+	if err := record.CheckFormat(value); err != nil {
+		return "", err
+	}
+
 	decoded, err := record.Decode[kindValue](value)
 	if err == nil && decoded.Kind == "" {
 		err = &tenure.RecordError{Field: "kind", Err: errors.New("missing")}
@@ -66,6 +71,24 @@ func decodeKind(value []byte) (Kind, error) {
 func (s *Store) RestoreKind(group tenure.Group, kind Kind) clientv3.Op {
 	key := s.KindKey(group)
 	return clientv3.OpTxn([]clientv3.Cmp{txn.Unchanged(key, 0)}, []clientv3.Op{clientv3.OpPut(key, encodeKind(kind))}, nil)
+}
+
+// RestoreGroup gives a group its kind, unless it has one, and adds parts to a job's list, if there are any.
+//
+// Errors: those of [List.Add].
+func (s *Store) RestoreGroup(ctx context.Context, group tenure.Group, kind Kind, parts []string) error {
+	ctx, leave, err := s.Session.Enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	_, err = s.Session.Txn.Commit(ctx, nil, []clientv3.Op{s.RestoreKind(group, kind)}, nil)
+	if err != nil || len(parts) == 0 {
+		return err
+	}
+
+	return s.AddPartitions(ctx, group, parts)
 }
 
 // KindKey returns the key of a group's kind.
@@ -88,6 +111,9 @@ func (p *Presence) checkKind(found *mvccpb.KeyValue) (txn.Cond, error) {
 	switch {
 	case found == nil:
 		cond.Then = []clientv3.Op{clientv3.OpPut(p.kindKey(), encodeKind(p.kind))}
+	case errors.Is(err, tenure.ErrLaterFormat):
+		// A later version may have taken over the group while this member had no lease.
+		return cond, record.Corrupt(found, err)
 	case err != nil && p.joined == 0:
 		// The group may be of the other kind. A member that has joined earlier knows that it is not, and continues.
 		return cond, record.Corrupt(found, err)

@@ -32,6 +32,10 @@ type listHead struct {
 }
 
 func decodeListHead(value []byte) (listHead, error) {
+	if err := record.CheckFormat(value); err != nil {
+		return listHead{}, err
+	}
+
 	head, err := record.DecodeWith[listHead](controlPartitions, value)
 	if err != nil {
 		return listHead{}, err

@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"slices"
+
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -16,6 +18,10 @@ type PartitionRecords struct {
 
 	// Kind is the group's, or empty. A rewrite ignores it, but see [Store.RestoreKind].
 	Kind Kind
+
+	// Removed means that an operator has removed this part from its job, which must not run it again. A rewrite ignores
+	// it. A stream needs no such mark, because its members run only what their sources list.
+	Removed bool
 }
 
 // RecordsOf returns a partition's records. It treats a corrupt record as missing.
@@ -23,6 +29,10 @@ func (s *Snapshot) RecordsOf(partition string) PartitionRecords {
 	r := PartitionRecords{Checkpoint: s.Checkpoints[partition], Kind: s.Controls.Kind}
 	r.Checkpoint.Group = s.Group
 	r.Checkpoint.PartitionID = partition
+
+	_, isListed := slices.BinarySearch(s.Controls.Partitions, partition)
+	isUnlisted := s.Controls.Partitions != nil && !isListed && !s.Controls.Abandoned.Has(partition)
+	r.Removed = s.IsJob() && isUnlisted && record.HasPosition(r.Checkpoint)
 
 	if control, found := s.Controls.Finished[partition]; found {
 		r.Finished = &control

@@ -64,16 +64,16 @@ func (s *Store) PauseAtCheckpoint(
 	return err == nil && result.Succeeded, err
 }
 
-// IsPaused reads whether a partition is paused.
+// PausedAt reads the revision of a partition's pause, or 0 if it is not paused.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) IsPaused(ctx context.Context, group tenure.Group, partition string) (bool, error) {
+func (s *Store) PausedAt(ctx context.Context, group tenure.Group, partition string) (int64, error) {
 	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
-		return false, err
+		return 0, err
 	}
 	defer leave()
 
 	control, err := s.Session.Txn.Record(ctx, s.Session.Keys.Control(group, string(Pause), partition))
-	return control != nil, err
+	return control.GetModRevision(), err
 }

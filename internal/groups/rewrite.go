@@ -67,9 +67,9 @@ type RewriteOptions struct {
 // It uses as many transactions as necessary, and stops at the first that fails. Members notice immediately that they
 // have lost partitions.
 //
-// Errors: [tenure.ErrInvalidArgument] and [ErrOwned] before any request is sent; [tenure.ErrCheckpointConflict] if a
-// partition has changed since the snapshot; [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if a
-// transaction may have succeeded or may still succeed; [tenure.ErrPermissionDenied].
+// Errors: [tenure.ErrInvalidArgument], [tenure.ErrLaterFormat] and [ErrOwned] before any request is sent;
+// [tenure.ErrCheckpointConflict] if a partition has changed since the snapshot; [tenure.ErrClosed]; ctx's error, with
+// [tenure.ErrOutcomeUnknown] if a transaction may have succeeded or may still succeed; [tenure.ErrPermissionDenied].
 func (s *Store) RewriteCheckpoints(
 	ctx context.Context, since *Snapshot, checkpoints []tenure.Checkpoint, options *RewriteOptions,
 ) error {
@@ -125,6 +125,10 @@ func (s *Store) RewriteRecords(
 }
 
 func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, options *RewriteOptions) error {
+	if since.LaterFormat != nil {
+		return since.LaterFormat
+	}
+
 	p := new(validate.Problems)
 	owned := &OwnedError{}
 	seen := make(map[string]bool, len(all))

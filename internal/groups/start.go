@@ -19,7 +19,10 @@ import (
 // The snapshot must include checkpoints.
 func (s *Snapshot) IsNew() bool {
 	// A corrupt record may be a checkpoint or the list. An empty list belongs to a group whose partitions have all left.
-	return len(s.Checkpoints) == 0 && s.Controls.Partitions == nil && len(s.Corrupt) == 0
+	isReadable := len(s.Corrupt) == 0 && s.LaterFormat == nil
+	hasRun := len(s.Checkpoints) > 0 || s.Controls.Partitions != nil || s.Controls.Loss != nil
+
+	return isReadable && !hasRun
 }
 
 // Start stores the first checkpoints of a new group, and lists their partitions, if nothing was written to the group

@@ -46,3 +46,14 @@ func TestVersion_MatchesModule(t *testing.T) {
 		require.Equal(t, test.want, versionIn(test.info))
 	}
 }
+
+func TestVersion_ComesFromSourceArchive(t *testing.T) {
+	t.Parallel()
+
+	require.Equal(t, "v1.2.0", orArchived("(devel)", "v1.2.0 fc765f8c"))
+	require.Equal(t, "v1.2.0", orArchived("", "v1.2.0 fc765f8c"), "a replace directive names the archive")
+	require.Equal(t, "fc765f8c", orArchived("(devel)", " fc765f8c"), "there is no tag")
+	require.Equal(t, "fc765f8c", orArchived("(devel)", "%(describe:tags) fc765f8c"), "git is old")
+	require.Equal(t, "v1.3.0", orArchived("v1.3.0", "v1.2.0 fc765f8c"))
+	require.Equal(t, "(devel)", orArchived("(devel)", "$Format:%H$"), "it is no archive")
+}

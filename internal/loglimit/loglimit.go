@@ -1,10 +1,10 @@
 // Package loglimit keeps logging from harming the process. It rate-limits warnings and errors, which would otherwise
 // repeat for every checkpoint while etcd rejects writes, for example. It also stops callers from waiting for a blocked
-// log, such as a full pipe, which must not cost a process its lease.
+// log, such as a full pipe, which must not cost a process its lease. And it hides the secrets in logged errors, and
+// completes the commands that a line advises.
 package loglimit
 
 import (
-	"os"
 	"sync"
 	"time"
 
@@ -25,12 +25,12 @@ const writeTimeout = 250 * time.Millisecond
 
 // New returns a logger that writes each warning and error in bursts of at most ten, and then once every ten seconds.
 // The field not_logged counts the lines suppressed since the previous one. Derived loggers share these limits unless
-// they have a different name. If log is nil, warnings and errors go to standard error.
+// they have a different name. If log is nil, warnings and errors go to [slog.Default].
 //
 // While log is blocked, the returned logger drops all lines. Once it recovers, the logger reports how many.
 func New(log *zap.Logger) *zap.Logger {
 	if log == nil {
-		log = toStandardError()
+		log = ToSlog(nil)
 	}
 
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
@@ -50,37 +50,32 @@ func New(log *zap.Logger) *zap.Logger {
 	}))
 }
 
-// toStandardError returns a human-readable logger for programs that have not configured one.
-func toStandardError() *zap.Logger {
-	config := zap.NewDevelopmentEncoderConfig()
-	config.EncodeTime = zapcore.ISO8601TimeEncoder
-	return zap.New(zapcore.NewCore(zapcore.NewConsoleEncoder(config), zapcore.Lock(os.Stderr), zap.WarnLevel))
-}
-
 // Off returns a logger without rate limits. Use it when the fields of every line matter.
 func Off(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if limited, is := to.(*core); is {
-			return &core{Core: limited.Core, calls: limited.calls}
+			return &core{Core: limited.Core, calls: limited.calls, flags: limited.flags}
 		}
 
 		return to
 	}))
 }
 
-// core wraps the program's core with the rate limits and the write timeout.
+// core wraps the program's core with the rate limits, the write timeout and the redaction.
 type core struct {
 	zapcore.Core
 
 	limits *limits // nil without limits
 	calls  *timelimit.Calls
+	flags  []string // see WithFlags
 }
 
 // With implements [zapcore.Core].
 //
 //nolint:ireturn // The interface demands it.
 func (c *core) With(fields []zapcore.Field) zapcore.Core {
-	return &core{Core: c.Core.With(fields), limits: c.limits, calls: c.calls}
+	fields = completed(redacted(fields), c.flags)
+	return &core{Core: c.Core.With(fields), limits: c.limits, calls: c.calls, flags: c.flags}
 }
 
 // Check implements [zapcore.Core].
@@ -110,7 +105,7 @@ func (c *core) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 		// If the core is a tee, its Write would send the line to all its cores, whatever their levels. Check selects
 		// those that want it.
 		if line := c.Core.Check(entry, nil); line != nil {
-			line.Write(fields...)
+			line.Write(completed(redacted(fields), c.flags)...)
 		}
 	})
 

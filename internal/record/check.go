@@ -47,6 +47,10 @@ func checkState(p *validate.Problems, state tenure.CheckpointState, at tenure.Po
 		p.Add("State.Skips", strconv.Itoa(state.Skips), "0 or more")
 	}
 
+	if state.SkipLimit < 0 {
+		p.Add("State.SkipLimit", strconv.Itoa(state.SkipLimit), "0 or more")
+	}
+
 	p.Text("State.Ledger", state.Ledger)
 	p.Text("State.Forget", state.Forget)
 	if _, ok := ledger.DecodeForget(state.Forget); !ok {

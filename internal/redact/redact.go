@@ -3,6 +3,7 @@
 package redact
 
 import (
+	"encoding/json"
 	"net/url"
 	"os"
 	"regexp"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"unicode/utf8"
+
+	"github.com/tenure-go/tenure/internal/textfile"
 )
 
 // mask replaces a secret.
@@ -42,7 +45,7 @@ const (
 	ofKey = `\\[^-"]|[^-"\\]`
 )
 
-// Text hides the secrets of connection strings, URLs and private keys.
+// Text hides the secrets of connection strings, URLs, private keys, HTTP headers and printed objects.
 func Text(text string) string { return hide(text, find(text)) }
 
 // hide masks parts of a text, which are given by their start and end offsets. Parts that overlap get one mask.
@@ -78,10 +81,16 @@ const searched = 16 << 10
 // because a member must not block on a file system while it reports a failure.
 var own = newEnvironment(os.Environ()) //nolint:gochecknoglobals // It never changes.
 
+// Known hides recognizable secrets, and those in this process's variables.
+func Known(text string) string {
+	// own never changes, so it needs no lock. With one, a long text would delay all other callers.
+	return own.hideAll(text)
+}
+
 // Short truncates text to about most bytes for a record. The result is valid UTF-8. Recognizable secrets are hidden,
 // and so are those in this process's variables.
 func Short(text string, most int) string {
-	text = strings.ToValidUTF8(own.Hide(text[:min(len(text), searched)]), string(utf8.RuneError))
+	text = strings.ToValidUTF8(Known(text[:min(len(text), searched)]), string(utf8.RuneError))
 	if len(text) <= most {
 		return text
 	}
@@ -94,16 +103,30 @@ func Short(text string, most int) string {
 }
 
 // find returns the start and end offsets of the secrets in text.
-func find(text string) (all [][2]int) {
+func find(text string) [][2]int {
+	return slices.Concat(findForms(text), findFields(text), findBearers(text))
+}
+
+// findForms returns the start and end offsets of the secrets that match forms.
+func findForms(text string) (all [][2]int) {
 	// The search is slow, and each form contains "=", "@" or dashes.
 	if !strings.ContainsAny(text, "=@") && !strings.Contains(text, "-----") {
 		return nil
 	}
 
+	isJSON := sync.OnceValue(func() bool { return json.Valid([]byte(text)) })
+
 	for _, match := range forms.FindAllStringSubmatchIndex(text, -1) {
 		for i := 2; i < len(match); i += 2 {
-			if match[i] >= 0 {
-				all = append(all, [2]int{match[i], match[i+1]})
+			start, end := match[i], match[i+1]
+			if start < 0 {
+				continue
+			}
+
+			// In {"hint":"set password=","id":7}, the quote does not begin a value, but ends one.
+			followsQuote := strings.HasSuffix(text[:start], `"`) && !strings.HasSuffix(text[:start], `\"`)
+			if !followsQuote || !isJSON() {
+				all = append(all, [2]int{start, end})
 			}
 		}
 	}
@@ -222,8 +245,8 @@ func readFile(path string) (text string, ok bool) {
 		return "", false
 	}
 
-	content, err := os.ReadFile(path) //nolint:gosec // The environment names the file.
-	return string(content), err == nil
+	text, err := textfile.Read(path, textfile.MaxSecret)
+	return text, err == nil
 }
 
 // add adds the pieces of a secret and of its URL-encoded and decoded forms.
@@ -275,6 +298,11 @@ func (e *Environment) Hide(text string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
+	return e.hideAll(text)
+}
+
+// hideAll is [Environment.Hide] without the lock.
+func (e *Environment) hideAll(text string) string {
 	// The patterns are applied to the original text. A known secret may contain "password=", and if we masked that first,
 	// they would miss an unknown one after it.
 	secrets := append(find(text), e.findKnown(compact(text, false))...)

@@ -71,8 +71,8 @@ type Store interface {
 	// reader starts there.
 	PeekCheckpoint(ctx context.Context, group tenure.Group, id string) (c tenure.Checkpoint, found bool, err error)
 
-	// IsUnclaimable reports whether ClaimOwnership rejects a partition because of its checkpoint. It reports false if it
-	// cannot read the checkpoint.
+	// IsUnclaimable reports whether ClaimOwnership rejects a partition because its checkpoint is unusable or lost. It
+	// reports false if it cannot read the checkpoint.
 	IsUnclaimable(ctx context.Context, group tenure.Group, id string) bool
 
 	// Owned returns the ownerships that the process has in all groups, as far as it knows. It sends no request.
@@ -81,4 +81,7 @@ type Store interface {
 	// Release deletes the process's ownerships of partitions, and returns how many. It ignores those that were lost, and
 	// those whose ETag predates a later claim. It keeps trying for up to 2 s after ctx is canceled.
 	Release(ctx context.Context, ownerships ...tenure.Ownership) (int, error)
+
+	// Close closes the store and its keeper. If etcd does not respond, it logs the positions.
+	Close(ctx context.Context) error
 }

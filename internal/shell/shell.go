@@ -18,11 +18,7 @@ const (
 	anyWord  = `'[^'\\]*'|\$'(?:[^'\\]|\\[0-7]{3})*'|` + bareWord
 )
 
-var (
-	needsNoQuotes = regexp.MustCompile(`^` + bareWord + `$`)
-	oneWord       = regexp.MustCompile(anyWord)
-	inSentence    = regexp.MustCompile(`: (tenure(?: (?:` + anyWord + `))+)(?:\. |$)`)
-)
+var needsNoQuotes = regexp.MustCompile(`^` + bareWord + `$`)
 
 // Quote returns text as one word for a shell. The result is printable, and has quotes only if it needs them.
 //
@@ -98,28 +94,3 @@ func (l Line) Words() []string {
 }
 
 func (l Line) String() string { return strings.Join(l.Words(), " ") }
-
-// WithFlags is [Line.With] for the quoted words that [Cut] returns. If there are none, it adds nothing.
-func WithFlags(words, flags []string) []string {
-	if len(words) == 0 {
-		return nil
-	}
-
-	end := slices.Index(words, "--")
-	if end < 0 {
-		end = len(words)
-	}
-
-	return slices.Concat(words[:end], Line{head: flags}.Words(), words[end:])
-}
-
-// Cut finds the first command in an error of the libraries, where it follows a colon and ends a sentence. It returns
-// the text up to that colon, the command's quoted words, and the sentences after it. Without a command, before is text.
-func Cut(text string) (before string, words []string, after string) {
-	at := inSentence.FindStringSubmatchIndex(text)
-	if at == nil {
-		return text, nil, ""
-	}
-
-	return text[:at[0]+1], oneWord.FindAllString(text[at[2]:at[3]], -1), text[at[1]:]
-}

@@ -167,6 +167,7 @@ func retryWithTimeout[T any](
 		return zero, context.Cause(ctx)
 	}
 
+	ctx = etcdrpc.WithoutMetadata(ctx)
 	wait := NewBackoff()
 	first := time.Now()
 	timeout := min(c.timeout()+extraTimeout, MaxAttemptTimeout)

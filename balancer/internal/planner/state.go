@@ -62,6 +62,11 @@ func (p *planner) read(ctx context.Context, by trigger) (s *state, due time.Time
 		return nil, due, err
 	}
 
+	// The member leaves. Any other member of this version does the same once it is elected.
+	if p.view.LaterFormat != nil {
+		return nil, due, p.view.LaterFormat
+	}
+
 	now := time.Now()
 	p.view.RepairLeases(ctx)
 	p.recordCause(changes)

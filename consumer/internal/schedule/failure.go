@@ -28,6 +28,7 @@ type failure struct {
 
 	wasAlone    bool // the call of err had no other event
 	isSkippable bool // if the latest failure repeats, attempts can lead to a skip
+	wasRefused  bool // err says why the event was not skipped
 
 	// Checkpoints carry these to the next run.
 	attempts  int  // failed calls with only this event and a non-transient error
@@ -63,7 +64,6 @@ func (s *Scheduler[E]) CountFailure(c *Call[E], err error, now time.Time) (attem
 
 		f := s.failureOf(e)
 		f.count++
-		f.err = err
 		f.at = now
 		f.stalled = false
 		f.wasAlone = isAlone
@@ -73,6 +73,13 @@ func (s *Scheduler[E]) CountFailure(c *Call[E], err error, now time.Time) (attem
 			f.attempts++
 			attempts = f.attempts
 		}
+
+		// The caller is about to try the skip again. Until it has, the reason for the last refusal tells an operator more.
+		if !f.wasRefused || attempts == 0 {
+			f.err = err
+		}
+
+		f.wasRefused = false
 
 		// A batch of 100 is split seven times. If each split doubled the delay, its bad event would be found after minutes.
 		failures := 1
@@ -132,6 +139,7 @@ func (s *Scheduler[E]) CountStall(c *Call[E]) {
 func (s *Scheduler[E]) NotSkipped(c *Call[E], err error, isOwn bool, delay time.Duration, now time.Time) {
 	f := c.events[0].failure
 	f.err = err
+	f.wasRefused = true
 	f.isSkippable = !isOwn
 
 	if due := now.Add(delay); due.After(f.due) && delay > 0 {

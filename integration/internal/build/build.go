@@ -117,8 +117,11 @@ func (e Edit) dir() (string, error) {
 	}
 }
 
-// Root returns this module's directory. The result is cached because the go command is slow.
-var Root = sync.OnceValues(func() (string, error) { return output("list", "-m", "-f", "{{.Dir}}") })
+// Root returns this module's directory, also to the tests of a nested module. The result is cached because the go
+// command is slow.
+var Root = sync.OnceValues(func() (string, error) {
+	return output("list", "-m", "-f", "{{.Dir}}", "github.com/tenure-go/tenure")
+})
 
 // linkedGoroot returns the path of a symbolic link to GOROOT. A toolchain that GOTOOLCHAIN has downloaded is in the
 // module cache, whose paths the go command does not accept in an overlay.

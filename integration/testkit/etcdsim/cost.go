@@ -17,6 +17,7 @@ const (
 	perDecoded = 2 * time.Microsecond   // a compare or an operation, in either branch
 	perLookup  = 3 * time.Microsecond   // a compare or a read that is evaluated
 	perKey     = 4 * time.Microsecond   // a key or an event that is returned
+	perCounted = 400 * time.Nanosecond  // a key beyond a read's limit, which etcd only counts in its index
 	perChange  = 20 * time.Microsecond  // a put or a deletion
 	perByte    = 2 * time.Nanosecond    // of a response
 )
@@ -68,7 +69,8 @@ func costOfExecuting(request any, response proto.Message) time.Duration {
 }
 
 func costOfRange(found *pb.RangeResponse) time.Duration {
-	return perLookup + time.Duration(found.GetCount())*perKey
+	returned := int64(len(found.GetKvs()))
+	return perLookup + time.Duration(returned)*perKey + time.Duration(found.GetCount()-returned)*perCounted
 }
 
 // costOfTxn returns the CPU time of a transaction's compares, and of the branch that was taken.

@@ -65,6 +65,34 @@ func Read(tb testing.TB, name string) *Steps {
 	return s
 }
 
+// Section returns the commands under another heading of a page in docs/runbooks, with the same working directory.
+func (s *Steps) Section(name, heading string) *Steps {
+	s.tb.Helper()
+
+	section := *s
+	section.blocks = Commands(s.tb, "runbooks/"+name, heading)
+
+	return &section
+}
+
+// Path returns the path of a file in the working directory.
+func (s *Steps) Path(name string) string { return filepath.Join(s.dir, name) }
+
+// Install makes a program available to the commands.
+func (s *Steps) Install(name, program string) {
+	s.tb.Helper()
+	require.NoError(s.tb, os.Symlink(program, s.Path(name)))
+}
+
+// InstallEtcd builds the etcd server, and makes it available to the commands.
+func (s *Steps) InstallEtcd() {
+	s.tb.Helper()
+
+	server, err := build.Program("etcd", ".", "go.etcd.io/etcd/server/v3")
+	require.NoError(s.tb, err)
+	s.Install("etcd", server)
+}
+
 // Run runs the nth shell block, counting from 1, with these environment variables.
 func (s *Steps) Run(n int, variables ...string) {
 	s.tb.Helper()
@@ -72,7 +100,8 @@ func (s *Steps) Run(n int, variables ...string) {
 	shell := testkit.Command("sh", "-euc", s.blocks[n-1])
 	shell.Dir = s.dir
 	shell.Env = []string{
-		"PATH=" + s.tools + ":" + os.Getenv("PATH"), "ETCDCTL_DIAL_TIMEOUT=1m", "ETCDCTL_COMMAND_TIMEOUT=1m",
+		"PATH=" + s.dir + ":" + s.tools + ":" + os.Getenv("PATH"),
+		"ETCDCTL_DIAL_TIMEOUT=1m", "ETCDCTL_COMMAND_TIMEOUT=1m",
 	}
 	shell.Env = slices.Concat(shell.Env, s.Variables, variables)
 

@@ -122,6 +122,7 @@ type Control struct {
 	OwnerID   string    `json:"owner_id"`
 	Reason    string    `json:"reason"`
 	Failed    bool      `json:"failed"`
+	Lost      bool      `json:"lost"`
 	Survived  string    `json:"survived"`
 	Error     string    `json:"error"`
 	SetBy     string    `json:"set_by"`

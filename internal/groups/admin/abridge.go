@@ -116,6 +116,12 @@ func omitParts(s *groups.Snapshot) {
 	s.Omitted.Waiting = omitAfter(waiting, maxIdleParts)
 	omitAfter(paused, maxIdleParts)
 
+	for id := range omitted {
+		if s.Controls.Paused[id].Lost {
+			s.Omitted.Lost++
+		}
+	}
+
 	s.Omitted.Parts = len(omitted)
 	s.Controls.Partitions = slices.DeleteFunc(s.Controls.Partitions, func(id string) bool { return omitted[id] })
 	s.Written, s.Omitted.Checkpoints = without(s.Written, omitted)
@@ -139,7 +145,8 @@ func activeParts(s *groups.Snapshot) map[string]bool {
 	}
 
 	for id, pause := range s.Controls.Paused {
-		if pause.Failed {
+		// A loss of etcd pauses all parts.
+		if pause.Failed && !pause.Lost {
 			active[id] = true
 		}
 	}

@@ -107,7 +107,7 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 	}
 	require.Equal(t, []string{
 		"assignment/a", "checkpoint/0", "control/changes", "control/consumer/a", "control/drain/b", "control/exclude/3/b",
-		"control/kind", "control/partitions", "control/pause/3", "ownership/2",
+		"control/kind", "control/partitions", "control/pause/3", "control/program", "ownership/2",
 	}, names)
 	_, err = copied.Join(ctx, group, groups.Stream, memberNamed("a", "2"))
 	require.NoError(t, err)

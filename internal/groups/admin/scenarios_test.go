@@ -163,6 +163,7 @@ func TestScenario_OperatorDrainsMember(t *testing.T) {
 		control/drain/a {"reason":"kernel update","set_by":"ann"}
 		control/kind {"kind":"stream"}
 		control/partitions {"partitions":["0","1"]}
+		control/program {"name":""}
 		member/a {"owner_id":"a","instance":"1","weight":1,"capacity":0} on the lease of a
 	`)
 
@@ -171,6 +172,7 @@ func TestScenario_OperatorDrainsMember(t *testing.T) {
 		control/changes {}
 		control/kind {"kind":"stream"}
 		control/partitions {"partitions":["0","1"]}
+		control/program {"name":""}
 		member/a {"owner_id":"a","instance":"1","weight":1,"capacity":0} on the lease of a
 	`)
 }

@@ -193,6 +193,11 @@ func (s Summary) AfterRecreation() Summary {
 	return next
 }
 
+// HasEvents reports whether any of the destinations is known to have applied an event.
+func (s Summary) HasEvents() bool {
+	return len(s.Applied) > 0 || slices.ContainsFunc(s.Former, Summary.HasEvents)
+}
+
 // MaxFormer is how many replaced destinations a summary remembers.
 const MaxFormer = 3
 

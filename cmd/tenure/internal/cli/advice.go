@@ -7,6 +7,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // ConnectionArgs returns the flags that an advised command needs to reach the same etcd and prefix as this one. It
@@ -42,6 +43,21 @@ func (a *App) completeAdvice(step advice.Advice) advice.Advice {
 	}
 
 	return step.Connected(a.ConnectionArgs())
+}
+
+// completeProse adds the flags that select an etcd to the commands that an error of the libraries advises.
+func (a *App) completeProse(text string) string {
+	flags := a.ConnectionArgs()
+
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		// The indented lines are steps of advice, which have their flags.
+		if !strings.HasPrefix(line, " ") {
+			lines[i] = shell.Complete(line, flags)
+		}
+	}
+
+	return strings.Join(lines, "\n")
 }
 
 // maybeSecret reports whether a flag may hold a password or a key instead of an address or a path. [App.hide] does not

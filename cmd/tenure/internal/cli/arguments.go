@@ -107,6 +107,36 @@ func (a *App) Takes(command *cobra.Command, arguments ...Argument) *cobra.Comman
 	return command
 }
 
+// TakesWith declares the arguments that replace those of [App.Takes] if a boolean flag is set. It returns the command.
+func (a *App) TakesWith(command *cobra.Command, flag string, arguments ...Argument) *cobra.Command {
+	s := signature(arguments)
+	check := command.Args
+	complete := command.ValidArgsFunction
+
+	isSet := func() bool {
+		value, _ := command.Flags().GetBool(flag)
+		return value
+	}
+
+	command.Args = func(_ *cobra.Command, args []string) error {
+		if isSet() {
+			return s.checkAs(command.CommandPath()+" --"+flag, command, args)
+		}
+
+		return check(command, args)
+	}
+
+	command.ValidArgsFunction = func(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+		if isSet() {
+			return a.complete(command, args, s.at(len(args)))
+		}
+
+		return complete(command, args, word)
+	}
+
+	return command
+}
+
 // RejectUndeclared makes the commands that have not declared any arguments reject them. cobra would ignore them.
 func RejectUndeclared(commands []*cobra.Command) {
 	for _, command := range commands {
@@ -121,13 +151,18 @@ func RejectUndeclared(commands []*cobra.Command) {
 
 // check returns an error if there are too few or too many arguments.
 func (s signature) check(command *cobra.Command, args []string) error {
+	return s.checkAs(command.CommandPath(), command, args)
+}
+
+// checkAs is check for a form of the command, which the error calls by this name.
+func (s signature) checkAs(name string, command *cobra.Command, args []string) error {
 	required := lists.Filter(s, func(declared Argument) bool { return !declared.isOptional })
 	tooMany := len(args) > 0 && s.at(len(args)-1).name == ""
 	if len(args) >= len(required) && !tooMany {
 		return nil
 	}
 
-	what := fmt.Sprintf("%s takes %s, but got %s", command.CommandPath(), cmp.Or(s.String(), "no arguments"),
+	what := fmt.Sprintf("%s takes %s, but got %s", name, cmp.Or(s.String(), "no arguments"),
 		screen.Count(len(args), "argument", "arguments"))
 	misuse := &problem.Error{Kind: problem.Usage, What: what, Do: SeeHelp(command)}
 	if len(args) == 0 && s[0].name == "GROUP" {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -61,6 +62,8 @@ func (a *App) trimFlags(flags *pflag.FlagSet) error {
 	var p Problems
 	flags.VisitAll(func(flag *pflag.Flag) {
 		text := flag.Value.String()
+		name := cmp.Or(a.variables[flag.Name], "--"+flag.Name)
+
 		switch {
 		case !flag.Changed:
 			return
@@ -70,17 +73,41 @@ func (a *App) trimFlags(flags *pflag.FlagSet) error {
 		case flag.Value.Type() == "string":
 			text = trim.Space(text)
 
+			// It probably comes from an unset variable, and must not turn off TLS or select the Azure identity.
+			p.Wantf(text != "" || !slices.Contains(pathFlags(), flag.Name), "%s must not be empty", name)
+
 			// Any text is valid.
 			_ = flag.Value.Set(text)
 		case flag.Value.Type() != "list":
 			return
+		case isArray(text):
+			p.Addf("%s is an array, as in JSON; write its entries as a,b, without brackets or quotation marks", name)
+			return
+		case !trim.HasQuotes(text):
+			// The entry is not shown, because an endpoint may contain a password.
+			i := slices.IndexFunc(connect.SplitList(text), trim.HasQuotes)
+			p.Wantf(i < 0, "%s has quotation marks around entry %d; remove them", name, i+1)
 		}
 
-		p.Wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; remove them",
-			cmp.Or(a.variables[flag.Name], "--"+flag.Name))
+		p.Wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; remove them", name)
 	})
 
 	return p.Err()
+}
+
+// isArray reports whether brackets or braces enclose a whole list, as JSON, YAML, Python and Postgres print one. Those
+// within an entry are valid, as in [::1]:2379, the ID [draft] or a GUID in braces.
+func isArray(list string) bool {
+	first, _, _ := strings.Cut(list, ",")
+	if strings.HasPrefix(list, "{") && strings.HasSuffix(list, "}") {
+		return !strings.Contains(first, "}") || list == "{}"
+	}
+
+	if !strings.HasPrefix(list, "[") || !strings.HasSuffix(list, "]") {
+		return false
+	}
+
+	return !strings.Contains(first, "]") || json.Valid([]byte(list)) || trim.HasQuotes(strings.Trim(list, "[]"))
 }
 
 // readEnvironment fills in unset flags from environment variables, and returns the variables that were ignored because

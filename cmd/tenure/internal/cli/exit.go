@@ -35,7 +35,7 @@ const (
 
 // Report prints why the command failed, as text or, with --log-format json, as a log line.
 func (a *App) Report(err error) {
-	text := a.explainMisplaced(problem.Describe(err, a.completeAdvice))
+	text := a.explainMisplaced(a.completeProse(problem.Describe(err, a.completeAdvice)))
 	if a.LogFormat == FormatJSON {
 		a.Log.Error("failed", zap.String("error", text))
 		return

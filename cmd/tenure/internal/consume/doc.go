@@ -6,5 +6,5 @@
 //
 // If standard output is a pipe, an event counts as printed once the pipe's reader has read it. This works only on
 // Linux, which reports the unread bytes of a pipe to its writer. After standard output fails, no further event counts
-// as printed.
+// as printed. If it is a regular file, it is synced before each checkpoint.
 package consume

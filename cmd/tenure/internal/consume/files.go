@@ -29,7 +29,7 @@ const (
 const FilesHelp = `Files: --source files:DIR is for trying Tenure without an event hub. Each file in the directory is a
 partition. Hidden files, links, subdirectories and names that are not UTF-8 are ignored. Each line
 is an event, once it ends with a newline. A line of more than 1 MiB stops its partition with an
-error. A process gets only the partitions whose files it sees.
+error, and so does a file in UTF-16. A process gets only the partitions whose files it sees.
 
 Changed files: Add files and append to them, but do not change them otherwise. If a file has shrunk
 or was replaced, its partition is paused, and "tenure partition show" has the next step. The command

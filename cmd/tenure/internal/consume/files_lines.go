@@ -31,7 +31,7 @@ const (
 // line is a complete line of a file.
 type line struct {
 	end  place
-	text []byte // without "\n" or "\r\n"
+	text []byte // without a byte order mark, and without "\n" or "\r\n"
 }
 
 // lineEvent converts a line to its printed form.
@@ -178,6 +178,12 @@ func (f *lineFile) next(ctx context.Context) ([]consumer.Event[line], error) {
 			f.at.number+1, f.file.Name(), maxLine))
 	}
 
+	// Offsets count the file's bytes, so it cannot be decoded like a file that is read as a whole.
+	isUTF16 := bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))
+	if f.at.offset == 0 && isUTF16 {
+		return nil, tenure.Permanent(fmt.Errorf("%s is in UTF-16: save it as UTF-8", f.file.Name()))
+	}
+
 	var events []consumer.Event[line]
 	for text := range bytes.Lines(data[end:]) {
 		body, isComplete := bytes.CutSuffix(text, []byte("\n"))
@@ -188,6 +194,7 @@ func (f *lineFile) next(ctx context.Context) ([]consumer.Event[line], error) {
 		end += len(text)
 		f.at = place{number: f.at.number + 1, offset: f.at.offset + int64(len(text)), checksum: checksumOf(data[:end])}
 
+		body = bytes.TrimPrefix(body, []byte("\ufeff"))
 		value := line{end: f.at, text: bytes.TrimSuffix(body, []byte("\r"))}
 		events = append(events, consumer.Event[line]{Value: value, Position: f.at.position(), Size: len(text)})
 	}

@@ -83,7 +83,7 @@ func TestFiles_ReadsEachLineOnce(t *testing.T) {
 	pieces := rapid.OneOf(
 		rapid.StringOfN(rapid.SampledFrom([]rune("\n\n\r\rab\x00\u2028")), 1, 20, -1),
 		rapid.Map(rapid.IntRange(1, 2*readSize), func(n int) string { return strings.Repeat("x", n) + "\n" }),
-		rapid.Just("\xff\xfe"),
+		rapid.Just("\xff\xfd"),
 	)
 
 	rapid.Check(t, func(rt *rapid.T) {
@@ -255,4 +255,19 @@ func TestFiles_Lag(t *testing.T) {
 
 	_, err = f.Lag(t.Context(), "b", tenure.Position{}, nil)
 	require.ErrorIs(t, err, fs.ErrNotExist)
+}
+
+func TestFiles_AsWindowsSavesThem(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+
+	f.write("a", "\ufeffone\r\ntwo\r\n")
+	texts, _, err := f.readAll(tenure.Earliest())
+	require.NoError(t, err)
+	require.Equal(t, []string{"one", "two"}, texts)
+
+	f.write("a", "\xff\xfe1\x00\r\x00\n\x00")
+	texts, _, err = f.readAll(tenure.Earliest())
+	require.ErrorContains(t, err, "is in UTF-16")
+	require.Empty(t, texts)
 }

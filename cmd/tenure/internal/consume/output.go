@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/filesync"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 )
 
@@ -39,7 +40,7 @@ var errOutput = errors.New("standard output failed")
 // milliseconds, and waits for the pipe to empty before it writes more. For a slow reader, that is a single line.
 // Meanwhile, partitions encode their next events.
 type output struct {
-	w         io.Writer
+	w         *filesync.Writer
 	pipe      syscall.Conn // nil if w is not a pipe
 	onFailure func()       // called once, when the output fails
 	log       *zap.Logger
@@ -61,7 +62,6 @@ type output struct {
 
 func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 	o := &output{
-		w:         w,
 		pipe:      pipeOf(w),
 		onFailure: onFailure,
 		log:       log,
@@ -69,6 +69,8 @@ func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 		size:      firstSize,
 		maxSize:   usualPipe,
 	}
+
+	o.w = filesync.NewWriter(w, func(err error) { _ = o.fail(err) })
 
 	if o.pipe != nil {
 		pipes.Control(o.pipe, func(fd int) {

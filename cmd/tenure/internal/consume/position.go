@@ -2,6 +2,7 @@ package consume
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -18,8 +19,11 @@ type Target struct {
 	Time     time.Time
 }
 
+// swapped matches an offset that is followed by its sequence number, which would be stored as part of the offset.
+var swapped = regexp.MustCompile(`^offset:.*[,; ]sequence: *-?\d*$`)
+
 // ParseTarget parses earliest, latest, sequence:N, offset:TEXT, sequence:N,offset:TEXT or an RFC 3339 time. TEXT is the
-// rest of the word, whatever it contains.
+// rest of the word, unless it ends with a sequence number.
 func ParseTarget(text string) (Target, error) {
 	kind, value, _ := strings.Cut(text, ":")
 	digits, offset, hasOffset := strings.Cut(value, ",offset:")
@@ -38,6 +42,8 @@ func ParseTarget(text string) (Target, error) {
 		return Target{Latest: true}, nil
 	case isNumbered:
 		return Target{Position: tenure.At(number).WithOffset(offset)}, nil
+	case swapped.MatchString(text):
+		return Target{}, fmt.Errorf("%q has the sequence number last; write sequence:N,offset:TEXT", text)
 	case kind == "offset" && value != "":
 		return Target{Position: tenure.AtOffset(value)}, nil
 	case !at.IsZero():

@@ -67,3 +67,14 @@ func TestFormatPosition_RoundTrips(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, azeventhubs.StartPosition{SequenceNumber: new(int64(106)), Inclusive: true}, from)
 }
+
+func TestParseTarget_RefusesSequenceNumberAfterOffset(t *testing.T) {
+	t.Parallel()
+
+	for _, text := range []string{
+		"offset:456,sequence:5", "offset:456, sequence:5", "offset:456 sequence:5", "offset: 456, sequence: 5",
+	} {
+		_, err := ParseTarget(text)
+		require.ErrorContains(t, err, "write sequence:N,offset:TEXT", text)
+	}
+}

@@ -31,7 +31,9 @@ func newPrinter[T any](
 	options := config.Options
 	options.ReadAhead = 2 * maxBatch
 	options.Store = config.Store
-	options.Driver = &driver.Config{Command: commandName, BatchLimit: sizes.of, OnRemaining: config.OnRemaining}
+	options.Driver = &driver.Config{
+		Command: commandName, BatchLimit: sizes.of, BeforeCheckpoint: out.w.Sync, OnRemaining: config.OnRemaining,
+	}
 
 	// Without any wait, a stream would hold an event back in the hope of a larger batch.
 	handler := consumer.Batch(min(maxBatch, options.CheckpointCount), time.Nanosecond, handle)

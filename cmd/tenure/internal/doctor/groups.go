@@ -75,8 +75,10 @@ func (e *examination) groups(ctx context.Context) {
 			e.reportSummary(v)
 		}
 
-		e.skippedEvents(keys, s.Group)
-		e.listSize(s)
+		if s.LaterFormat == nil {
+			e.skippedEvents(keys, s.Group)
+			e.listSize(s)
+		}
 	}
 }
 
@@ -178,10 +180,33 @@ func (e *examination) skippedEvents(keys []string, group tenure.Group) {
 	from, _ := slices.BinarySearch(keys, prefix)
 	to, _ := slices.BinarySearch(keys, clientv3.GetPrefixRangeEnd(prefix))
 
-	if to > from {
-		e.advise(inspect.Note, group.String(), screen.Count(to-from, "event was", "events were")+" skipped",
-			advice.Run("To see which, and why:", "tenure event list", group.String()))
+	if to == from {
+		return
 	}
+
+	// The partition is escaped, so it has no slash.
+	counts := make(map[string]int)
+	most := 0
+	for _, key := range keys[from:to] {
+		partition, _, _ := strings.Cut(strings.TrimPrefix(key, prefix), "/")
+		counts[partition]++
+		most = max(most, counts[partition])
+	}
+
+	what := screen.Count(to-from, "event was", "events were") + " skipped"
+	if most >= groups.MaxSaved {
+		what = "at least " + what
+	}
+
+	steps := []advice.Advice{advice.Run("To see which, and why:", "tenure event list", group.String())}
+	if most > groups.MaxSaved {
+		what += ", and one partition has " + screen.Number(most) + " records in etcd"
+		steps = append(steps, advice.Run("Records pile up unless OnSkip saves their events, and always with exactlyonce "+
+			"or StartAfter, which need them: see docs/runbooks/etcd-fills-up.md. To print and remove "+
+			"them:", "tenure event forget", group.String()).With("--all"))
+	}
+
+	e.advise(inspect.Note, group.String(), what, steps...)
 }
 
 // foreignKeys reports the keys that belong to none of the groups.

@@ -4,12 +4,13 @@ package hubconn
 
 import (
 	"cmp"
+	"context"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/spf13/pflag"
@@ -23,6 +24,7 @@ import (
 	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/textfile"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -60,8 +62,33 @@ func newIdentity() (azcore.TokenCredential, error) { //nolint:ireturn // Only th
 	return azidentity.NewDefaultAzureCredential(nil) //nolint:wrapcheck // The caller explains it.
 }
 
+// tokenScope is the scope for which the SDK requests its tokens. A shared identity reuses them whatever their scope.
+const tokenScope = "https://eventhubs.azure.net//.default" //nolint:gosec // A scope is no secret.
+
+// CheckIdentity returns an error unless the Azure identity gets a token for Event Hubs. It sends that token nowhere.
+func (c Credentials) CheckIdentity(ctx context.Context) error {
+	credential, err := c.identity()
+	if err == nil {
+		_, err = credential.GetToken(ctx, policy.TokenRequestOptions{Scopes: []string{tokenScope}})
+	}
+
+	if err != nil {
+		return fmt.Errorf("get a token of the Azure identity: %w", err)
+	}
+
+	return nil
+}
+
+func (c Credentials) identity() (azcore.TokenCredential, error) { //nolint:ireturn // Only the SDK implements it.
+	if c.Identity == nil {
+		return newIdentity()
+	}
+
+	return c.Identity()
+}
+
 // FindCredentials reads the connection string from file or, if file is empty, from the environment. A missing
-// connection string is not an error.
+// connection string is not an error, but an empty file is.
 func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (Credentials, error) {
 	const variable, fileVariable = "EVENTHUB_CONNECTION_STRING", "EVENTHUB_CONNECTION_STRING_FILE"
 
@@ -77,13 +104,19 @@ func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (
 		hub.ConnectionString = lookup(variable)
 		used = variable
 	} else {
-		text, err := os.ReadFile(hub.File)
+		text, err := textfile.Read(hub.File, textfile.MaxSecret)
 		if err != nil {
 			return hub, &problem.Error{Kind: problem.Usage, What: "the file with the connection string cannot be read", Err: err,
 				Do: advice.Text("Check --connection-string-file or " + fileVariable + ".")}
 		}
 
-		hub.ConnectionString = string(text)
+		// The command that should have written it has probably failed. That is no request to use the Azure identity.
+		if trim.Space(text) == "" {
+			return hub, problem.Misuse("the file with the connection string is empty",
+				"Check --connection-string-file or "+fileVariable+". To use the Azure identity, give neither.")
+		}
+
+		hub.ConnectionString = text
 	}
 
 	if file == "" && hub.ConnectionString != "" {
@@ -149,12 +182,7 @@ func (c Credentials) openWithIdentity(group tenure.Group, options *azeventhubs.C
 		}
 	}
 
-	identity := c.Identity
-	if identity == nil {
-		identity = newIdentity
-	}
-
-	credential, err := identity()
+	credential, err := c.identity()
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
 	}

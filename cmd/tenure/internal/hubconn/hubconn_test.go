@@ -1,9 +1,13 @@
 package hubconn
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -124,5 +128,42 @@ func TestOpen_UsesGivenAuthFailureLog(t *testing.T) {
 	client, err := Credentials{ConnectionString: whole}.Open(hubGroup("", "orders"), "", &failures)
 	require.NoError(t, err)
 	require.Same(t, &failures, client.AuthFailures)
+	require.NoError(t, client.Close(t.Context()))
+}
+
+func TestFindCredentials_RefusesEmptyFile(t *testing.T) {
+	t.Parallel()
+
+	empty := func(string) string { return "" }
+	file := filepath.Join(t.TempDir(), "hub")
+
+	// This is an empty line in UTF-16.
+	require.NoError(t, os.WriteFile(file, []byte("\xff\xfe\r\x00\n\x00"), 0o600))
+
+	_, err := FindCredentials(file, empty, zap.NewNop())
+	require.ErrorContains(t, err, "is empty")
+	require.Equal(t, problem.Usage, problem.KindOf(err))
+
+	_, err = FindCredentials("", empty, zap.NewNop())
+	require.NoError(t, err, "an empty variable counts as unset")
+}
+
+// A pipe, as in --connection-string-file <(vault read ...), can be read only once.
+func TestFindCredentials_ReadsPipeOnce(t *testing.T) {
+	t.Parallel()
+
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = r.Close() })
+
+	_, err = w.WriteString(whole + "\n")
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
+
+	credentials, err := FindCredentials(fmt.Sprint("/dev/fd/", r.Fd()), func(string) string { return "" }, zap.NewNop())
+	require.NoError(t, err)
+
+	client, err := credentials.Open(hubGroup("", "orders"), "", nil)
+	require.NoError(t, err)
 	require.NoError(t, client.Close(t.Context()))
 }

@@ -93,10 +93,22 @@ func (t target) restart() advice.Advice {
 		"tenure partition release", t.operands()...).With("--force"))
 }
 
+// allowSkips returns the advice for partitions that have skipped as many events in a row as they may.
+func (t target) allowSkips() advice.Advice {
+	return t.orHelp(advice.Run("Skipping has stopped, in case the release is broken. If it is, roll it back. If the "+
+		"events are to blame, allow more skips:", "tenure partition retry", t.operands()...).With("--allow-skips", "100"))
+}
+
 // remedy returns what to do about partitions in a failing state, of which p is an example.
 func (v *View) remedy(p Partition, t target, now time.Time) []advice.Advice {
 	c := p.Condition
 	all := steps(p.retryStep(t, now))
+
+	// A plain retry would change nothing, and after a skip by hand, the next bad event would block the partition again.
+	isAtSkipLimit := c.State == Failing && !c.Paused && !c.Hung && v.Snapshot.Failures[p.ID].IsAtSkipLimit()
+	if isAtSkipLimit {
+		all = steps(t.allowSkips())
+	}
 
 	if c.Output != "" && !t.detailed {
 		all = append(all, ShowError(t.group, t.ids[0]))
@@ -105,12 +117,12 @@ func (v *View) remedy(p Partition, t target, now time.Time) []advice.Advice {
 	// A worker or a plain handler does not report which event fails. If it has no checkpoint, it may have no events.
 	mayHaveEvents := v.Snapshot.Members[c.FailedOn].Consumer || p.Checkpoint != nil
 	failsAtUnknownEvent := c.State == Failing && c.Event == nil && mayHaveEvents
-	if failsAtUnknownEvent && t.detailed {
+	if failsAtUnknownEvent && t.detailed && !isAtSkipLimit {
 		all = append(all, advice.Help("If an event can never be handled, see:", "tenure event skip"))
 	}
 
 	// A skip would not end a hung call.
-	if c.Event != nil && !c.Hung {
+	if c.Event != nil && !c.Hung && !isAtSkipLimit {
 		scope := ""
 		if len(t.ids) > 1 {
 			scope = ", in one partition at a time"

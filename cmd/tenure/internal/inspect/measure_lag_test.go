@@ -51,3 +51,15 @@ func TestWithUnread_AddsOnlyUnrecordedPartitionsWithEvents(t *testing.T) {
 	// The monitor shares the lags with its metrics, so they must stay as they are.
 	require.Len(t, lags, 3)
 }
+
+func TestSummary_HasWholeLagOrNone(t *testing.T) {
+	s := groupOwnedBy("a", "a")
+	s.LagReports = map[string]groups.LagReport{"a": {Lags: map[string]groups.Lag{"0": {Events: 2}, "1": {Events: 5}}}}
+	require.Equal(t, new(int64(7)), New(s).Summary.Lag)
+	require.Contains(t, GroupTable([]Group{New(s).Summary}).Rows[0], "7")
+
+	// Partition 1 has just moved, and its owner has not published its lag yet.
+	delete(s.LagReports["a"].Lags, "1")
+	require.Nil(t, New(s).Summary.Lag)
+	require.Contains(t, GroupTable([]Group{New(s).Summary}).Rows[0], "unknown")
+}

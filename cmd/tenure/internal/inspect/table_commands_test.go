@@ -33,3 +33,15 @@ func TestLinef_AddsNoFlagsToProse(t *testing.T) {
 	require.NotContains(t, onStaging(200, failure), "--prefix")
 	require.Equal(t, failure+"\n", onStaging(0, failure))
 }
+
+// An error may end with its command, and a screen then appends how long an exclusion lasts, or a second state.
+func TestLinef_CompletesCommandBeforeOwnWords(t *testing.T) {
+	t.Parallel()
+
+	const failure = "run: tenure checkpoint reset o/b 1 --to sequence:9 --force"
+
+	for _, own := range []string{" (for at least another 5m)", "; moving to bob"} {
+		require.Equal(t, failure+" --prefix /staging"+own+"\n", onStaging(0, failure+own))
+		require.Contains(t, onStaging(200, failure+own), "--force --prefix /staging\n"+strings.TrimLeft(own, "; "))
+	}
+}

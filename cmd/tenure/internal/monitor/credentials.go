@@ -7,10 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
+	"github.com/tenure-go/tenure/internal/textfile"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -42,7 +44,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 		return nil, fmt.Errorf("%w for event hub %s without a namespace", errNoConnectionString, group.Stream)
 	}
 
-	hubs, err := s.hubs()
+	hubs, unusable, err := s.hubs()
 	if err != nil {
 		return nil, err
 	}
@@ -54,6 +56,12 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 				return client, nil
 			}
 		}
+	}
+
+	// Such a file may be meant for this hub, so we must not turn to the identity.
+	if len(unusable) > 0 {
+		return nil, fmt.Errorf("%w for event hub %s in %s: in --connection-string-dir, %s", errNoConnectionString,
+			group.Stream, group.Namespace, strings.Join(unusable, ", "))
 	}
 
 	if !s.Identity {
@@ -75,11 +83,11 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	return client, nil
 }
 
-// hubs returns all connection strings.
-func (s Secrets) hubs() ([]hubconn.Credentials, error) {
-	all := []hubconn.Credentials{s.Hub}
+// hubs returns all connection strings, and describes the files that are empty or cannot be read.
+func (s Secrets) hubs() (all []hubconn.Credentials, unusable []string, err error) {
+	all = []hubconn.Credentials{s.Hub}
 	if s.Folder == "" {
-		return all, nil
+		return all, nil, nil
 	}
 
 	files, err := os.ReadDir(s.Folder)
@@ -89,7 +97,7 @@ func (s Secrets) hubs() ([]hubconn.Credentials, error) {
 			err = failed.Err
 		}
 
-		return nil, fmt.Errorf("list the files in --connection-string-dir: %w", err)
+		return nil, nil, fmt.Errorf("list the files in --connection-string-dir: %w", err)
 	}
 
 	for _, file := range files {
@@ -98,13 +106,20 @@ func (s Secrets) hubs() ([]hubconn.Credentials, error) {
 			continue
 		}
 
-		hub := hubconn.Credentials{File: filepath.Join(s.Folder, file.Name())}
-		if text, err := os.ReadFile(hub.File); err == nil {
-			hub.ConnectionString = trim.Space(string(text))
-		}
+		path := filepath.Join(s.Folder, file.Name())
+		text, err := textfile.Read(path, textfile.MaxSecret)
+		text = trim.Space(text)
 
-		all = append(all, hub)
+		switch {
+		case errors.Is(err, syscall.EISDIR):
+		case err != nil:
+			unusable = append(unusable, fmt.Sprintf("%s cannot be read (%v)", file.Name(), errors.Unwrap(err)))
+		case text == "":
+			unusable = append(unusable, file.Name()+" is empty")
+		default:
+			all = append(all, hubconn.Credentials{File: path, ConnectionString: text})
+		}
 	}
 
-	return all, nil
+	return all, unusable, nil
 }

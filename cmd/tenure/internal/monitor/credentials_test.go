@@ -84,3 +84,23 @@ func TestCredentials_ReachOnlyHubThatNameCountsAs(t *testing.T) {
 
 	require.Equal(t, 3, reached)
 }
+
+func TestCredentials_EmptyFileDoesNotSelectIdentity(t *testing.T) {
+	t.Parallel()
+
+	const clicks = "\ufeffEndpoint=sb://ns.servicebus.windows.net/;" +
+		"SharedAccessKeyName=n;SharedAccessKey=k;EntityPath=clicks"
+
+	s := Secrets{Folder: t.TempDir(), Identity: true}
+	require.NoError(t, os.Mkdir(filepath.Join(s.Folder, "old"), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(s.Folder, "orders"), nil, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(s.Folder, "clicks"), []byte(clicks), 0o600))
+
+	_, err := s.Open(tenure.Group{Namespace: "ns.servicebus.windows.net", Stream: "orders", Name: "g"})
+	require.ErrorContains(t, err, "in --connection-string-dir, orders is empty")
+
+	// A hub that has its connection string is not affected.
+	client, err := s.Open(tenure.Group{Namespace: "ns.servicebus.windows.net", Stream: "clicks", Name: "g"})
+	require.NoError(t, err)
+	require.NoError(t, client.Close(t.Context()))
+}

@@ -39,6 +39,11 @@ func isOfHub(at tenure.Position, ends *Ends) bool {
 
 // lagsAt returns the known lags of a group's partitions.
 func lagsAt(s *groups.Snapshot, ends *Ends) map[string]*int64 {
+	// Without its checkpoints, all of the hub's events would count.
+	if s.LaterFormat != nil {
+		return nil
+	}
+
 	lags := make(map[string]*int64, len(ends.Partitions))
 	for id := range ends.Partitions {
 		if lag, err := lagOf(s, ends, id); err == nil {

@@ -322,6 +322,13 @@ func TestReplicas_ErrorWhenUnknown(t *testing.T) {
 		require.Eventually(t, func() bool { return w.page.Groups.Of(hubGroup) != nil }, time.Minute, time.Millisecond)
 		requireUnknown(t, w, scalingQuery, "the checkpoint of partition 0 cannot be read")
 	})
+	t.Run("the group has a later format", func(t *testing.T) {
+		t.Parallel()
+		w := watch(t, &fakeHub{lasts: []int64{100}})
+		w.put("control/kind", `{"kind":"stream","format":2}`)
+		require.Eventually(t, func() bool { return w.page.Groups.Of(hubGroup) != nil }, time.Minute, time.Millisecond)
+		requireUnknown(t, w, scalingQuery, "needs a later version of Tenure")
+	})
 	t.Run("etcd does not respond", func(t *testing.T) {
 		t.Parallel()
 		w := watch(t, &fakeHub{lasts: []int64{100}})

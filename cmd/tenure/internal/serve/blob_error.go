@@ -58,6 +58,8 @@ func blobErrorOf(err error) *blobError {
 		return blobInvalid("InvalidInput", "%v", err)
 	case errors.Is(err, tenure.ErrPermissionDenied), errors.Is(err, tenure.ErrUnsupported):
 		return blobErrorf(http.StatusForbidden, "AuthorizationFailure", "%v", err)
+	case errors.Is(err, tenure.ErrLaterFormat):
+		return blobErrorf(http.StatusConflict, "LaterFormat", "%v", err)
 	case errors.Is(err, tenure.ErrCorruptRecord):
 		return blobErrorf(http.StatusConflict, "CorruptRecord", "%v", err)
 	}

@@ -221,7 +221,7 @@ func TestGateway_HidesUnclaimablePartitions(t *testing.T) {
 		// Java can start at a sequence number, so it gets both the partition and its checkpoint.
 		java := f.start("cat", "java")
 		java.take("no offset")
-		listed := java.send("GET /tenure/c?restype=container&comp=list&include=metadata" +
+		listed := java.send("GET /tenure/checkpoints?restype=container&comp=list&include=metadata" +
 			"&prefix=example/orders/$default/checkpoint/")
 		require.Contains(f, listed.body, "<Metadata><sequencenumber>7</sequencenumber></Metadata>")
 

@@ -61,6 +61,7 @@ type fleet struct {
 	etcd    *clientv3.Client
 	tool    *etcdstore.Store
 	links   []*etcdsim.Link // of the gateways, in a simulation
+	wipe    func()          // replaces etcd by an empty one, in a simulation
 	options Options         // for the next gateway
 	logs    *observer.ObservedLogs
 }
@@ -93,6 +94,12 @@ func simulate(t *testing.T, test func(*fleet)) {
 		direct, _ := etcd.Client()
 		f := newFleet(t.Context(), t, direct)
 		f.options.Clock = testkit.Clock()
+		empty := etcd.Snapshot()
+		f.wipe = func() {
+			etcd.Stop()
+			etcd.RestoreWithBump(empty, 0)
+			etcd.Start()
+		}
 		f.connect = func() *clientv3.Client {
 			client, link := etcd.Client()
 			f.links = append(f.links, link)
@@ -209,6 +216,7 @@ type program struct {
 
 	owner, language string
 	listener        *pipeListener
+	server          *Server
 	stopGateway     func()
 	transport       *http.Transport
 	blobs           *container.Client
@@ -238,7 +246,9 @@ func (f *fleet) startWith(owner, language string, options GatewayOptions) *progr
 		}
 	})
 	f.Cleanup(stop)
-	return (&program{fleet: f, language: language, listener: listener, stopGateway: stop}).another(owner, accountKey)
+
+	p := &program{fleet: f, language: language, listener: listener, server: server, stopGateway: stop}
+	return p.another(owner, accountKey)
 }
 
 // another returns a program with its own connections to the same gateway.

@@ -30,9 +30,10 @@ whole process group has exited.
 	        SIGKILL after StopTimeout
 
 Jobs follow the rule of job.Whole: a drain sends no signal, and exit status 0 means that the part is done. The worker is
-signaled only when ownership is lost, and then its exit status is ignored. Workers that can stop midway
-(Options.Interruptible) get SIGTERM on a drain, and report completion on descriptor 3. In neither case does the meaning
-of an exit depend on whether a drain had begun.
+signaled only when ownership is lost, and then its exit status is ignored. The status is also ignored if a service
+manager has signaled all processes, see signals.go. Workers that can stop midway (Options.Interruptible) get SIGTERM on
+a drain, and report completion on descriptor 3. In neither case does the meaning of an exit depend on whether a drain
+had begun.
 
 When the worker exits, the rest of its process group gets SIGTERM. If a drain signaled the worker, those processes have
 until the drain timeout, because many launchers exit before their programs do. Otherwise they have one second. The

@@ -20,6 +20,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/filesync"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/redact"
 	"github.com/tenure-go/tenure/internal/timelimit"
@@ -180,6 +181,7 @@ const (
 type Output struct {
 	stdout *sink
 	stderr *sink
+	file   *filesync.Writer // what stdout writes to
 
 	// formatFor returns the function that formats a partition's lines. A line may end with a newline.
 	formatFor func(partition string) func(line []byte) []byte
@@ -217,13 +219,17 @@ func NewPrefixedOutput(
 // [NewPrefixedOutput] for failed.
 func NewJSONOutput(stdout, stderr io.Writer, failed func(error)) *Output {
 	closing, cancel := context.WithCancel(context.Background())
-	return &Output{
-		stdout:    &sink{w: stdout, failed: failed},
+	o := &Output{
+		stdout:    &sink{failed: failed},
 		stderr:    &sink{w: stderr, failed: failed},
 		formatFor: jsonFor,
 		closing:   closing,
 		cancel:    cancel,
 	}
+
+	o.file = filesync.NewWriter(stdout, o.stdout.fail)
+	o.stdout.w = o.file
+	return o
 }
 
 // NewRawOutput returns an output that prints each line unchanged. See [NewPrefixedOutput] for failed.
@@ -282,6 +288,7 @@ func (o *Output) open(partition string, tail *lastLines, log *zap.Logger) (worke
 	copier := &stdoutCopier{
 		from:     stdout,
 		write:    func(line []byte) error { return o.stdout.write(worker, format(line)) },
+		sync:     o.file.Sync,
 		log:      log,
 		advanced: make(chan struct{}, 1),
 		end:      everything,
@@ -434,7 +441,7 @@ func whenDone(group *sync.WaitGroup) <-chan struct{} {
 
 // sink is a writer that all workers share.
 type sink struct {
-	broken atomic.Pointer[error] // the first write that has failed
+	broken atomic.Pointer[error] // the first write or sync that has failed
 
 	mu      sync.Mutex // held during a write, which can block forever
 	w       io.Writer
@@ -471,9 +478,15 @@ func (s *sink) write(worker int64, line []byte) error {
 	}
 
 	if _, err := s.w.Write(line); err != nil {
-		s.broken.Store(new(err))
-		s.failed(err)
+		s.fail(err)
 	}
 
 	return s.failure()
+}
+
+// fail records the first failure of a write or a sync.
+func (s *sink) fail(err error) {
+	if s.broken.CompareAndSwap(nil, &err) {
+		s.failed(err)
+	}
 }

@@ -37,8 +37,9 @@ var errNotPrinted = errors.New("the worker's standard output is not printed")
 // therefore a barrier: once the copier has handled that many bytes, the lines are printed. The barrier does not move,
 // so a worker that keeps writing cannot delay its checkpoint forever.
 type stdoutCopier struct {
-	from  *os.File                // our end of the worker's descriptor 1
-	write func(line []byte) error // prints a line
+	from  *os.File                        // our end of the worker's descriptor 1
+	write func(line []byte) error         // prints a line
+	sync  func(ctx context.Context) error // waits until the printed lines are on disk, if they go to a file
 	log   *zap.Logger
 
 	advanced chan struct{} // wakes await
@@ -175,9 +176,9 @@ func (c *stdoutCopier) finish() {
 	}
 }
 
-// await waits until the complete lines before a barrier are printed. The barrier [everything] stands for all output up
-// to [stdoutCopier.finish], including an unterminated line. If ctx is canceled first, or a line of this worker was
-// dropped, it returns [errNotPrinted]. Calls must not overlap.
+// await waits until the complete lines before a barrier are printed and synced. The barrier [everything] stands for all
+// output up to [stdoutCopier.finish], including an unterminated line. If ctx is canceled first, a line of this worker
+// was dropped, or the sync fails, it returns [errNotPrinted]. Calls must not overlap.
 func (c *stdoutCopier) await(ctx context.Context, barrier int64) error {
 	slow := time.AfterFunc(logWaitAfter, func() { c.logWait("worker's checkpoint or exit waits for standard output") })
 	defer slow.Stop()
@@ -192,6 +193,10 @@ func (c *stdoutCopier) await(ctx context.Context, barrier int64) error {
 		case err != nil:
 			return fmt.Errorf("%w: %w", errNotPrinted, err)
 		case handled >= barrier:
+			if err := c.sync(ctx); err != nil {
+				return fmt.Errorf("%w: %w", errNotPrinted, err)
+			}
+
 			return nil
 		}
 

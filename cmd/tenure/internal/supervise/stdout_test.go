@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -248,4 +249,47 @@ func TestStdout_FailedWriteRejectsCheckpoints(t *testing.T) {
 	require.ErrorIs(t, w.result(), ErrStopped)
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 	require.ErrorIs(t, output.Flush(t.Context()), io.ErrClosedPipe)
+}
+
+// fileOutput returns the option that prints to a regular file, whose syncs call onSync.
+func fileOutput(t *testing.T, onSync func() error) func(*Options) {
+	t.Helper()
+	file, err := os.Create(filepath.Join(t.TempDir(), "out"))
+	require.NoError(t, err)
+
+	output := NewRawOutput(syncedFile{File: file, onSync: onSync}, io.Discard, func(error) {})
+	t.Cleanup(func() { output.Close(); _ = file.Close() })
+
+	return func(o *Options) { o.Output = output }
+}
+
+type syncedFile struct {
+	*os.File
+
+	onSync func() error
+}
+
+func (f syncedFile) Sync() error { return f.onSync() }
+
+func TestStdout_FileIsSyncedBeforeCheckpointAndEnd(t *testing.T) {
+	t.Parallel()
+	steps := make(chan string, 10)
+	p := newFakePartition("0")
+	p.onCheckpoint = func(position) error { steps <- "checkpoint"; return nil }
+
+	w := runScript(t, p, `echo one; echo two; echo '{"offset":"2"}' >&3; read _ <&4; echo three`,
+		fileOutput(t, func() error { steps <- "sync"; return nil }))
+
+	require.NoError(t, w.result())
+	require.Len(t, steps, 3)
+	require.Equal(t, []string{"sync", "checkpoint", "sync"}, []string{<-steps, <-steps, <-steps})
+}
+
+func TestStdout_FailedSyncStoresNothing(t *testing.T) {
+	t.Parallel()
+	w := runScript(t, newFakePartition("0"), `echo one; echo '{"offset":"1"}' >&3`,
+		fileOutput(t, func() error { return syscall.EIO }))
+
+	require.ErrorIs(t, w.result(), ErrStopped)
+	require.Empty(t, w.checkpoints())
 }

@@ -149,6 +149,10 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 		w.endUnusedResponses()
 	})
 
+	if w.uninterruptible {
+		w.running.Go(w.watchSignals)
+	}
+
 	drained := w.awaitExit(ctx)
 	w.awaitCheckpoints()
 	return w.conclude(ctx, drained)

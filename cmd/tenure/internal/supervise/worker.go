@@ -36,6 +36,8 @@ var (
 		"(use --on-exit finish and a new --group for workers that exit when their work is done)")
 	errUnreported = errors.New(`the worker exited with status 0 without being stopped, and has not written ` +
 		`{"done":true} to descriptor 3, as --interruptible requires`)
+	errSignaled = errors.New("the worker exited with status 0, but may have stopped midway, because tenure-guard got a " +
+		"signal too (signal only tenure run; under systemd, set KillMode=mixed)")
 )
 
 // worker is a worker process and the partition that it handles.
@@ -63,6 +65,10 @@ type worker struct {
 	// progressed is the time of the worker's start or last checkpoint, on the clock of [worker.ownTime].
 	progressed atomic.Int64
 
+	// Only for an uninterruptible worker. See [worker.watchSignals].
+	watched  chan struct{} // closed after isImmune is set
+	isImmune bool
+
 	saved   chan struct{}  // closed when descriptor 3 has reached EOF and no checkpoint is in flight
 	running sync.WaitGroup // the goroutines that close waits for
 }
@@ -86,6 +92,7 @@ func (s *Supervisor) newWorker(p Partition) *worker {
 		uninterruptible: s.options.Finishes && !s.options.Interruptible,
 		relay:           relay,
 		stderrTail:      newLastLines(),
+		watched:         make(chan struct{}),
 		saved:           make(chan struct{}),
 	}
 }
@@ -325,7 +332,13 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 
 	// A failure that the worker has announced counts whatever the exit status is, and even during a drain.
 	announced := w.relay.failure != nil
+
 	doneByStatus := w.uninterruptible && exitErr == nil && !announced
+	if doneByStatus {
+		w.awaitLateSignal(ctx)
+		doneByStatus = !w.wasSignaled()
+	}
+
 	done := w.relay.done || doneByStatus
 
 	// systemd sends SIGTERM to all processes of a service simultaneously. If the worker exits before our own signal has
@@ -385,8 +398,8 @@ func (w *worker) wasInterrupted() bool {
 	}
 
 	// We have sent no signal, so a failure is the worker's own and uses up an attempt. That is not so if it never started,
-	// as when the drain has canceled its start, or if a service manager has sent SIGTERM to the workers too.
-	return w.process.Pid() == 0 || w.process.ExitCode() == exitBySIGTERM
+	// as when the drain has canceled its start, or if a service manager has signaled the workers too.
+	return w.process.Pid() == 0 || w.process.ExitCode() == exitBySIGTERM || w.wasSignaled()
 }
 
 // saveLast passes the checkpoint that is still queued, if there is one, to save.
@@ -414,6 +427,8 @@ func (w *worker) failure(exitErr error) error {
 	case exitErr != nil:
 		w.secrets.Reread()
 		return errors.New(w.stderrTail.explain("the worker failed: "+exitErr.Error(), w.secrets))
+	case w.uninterruptible:
+		return tenure.Transient(errSignaled)
 	case w.finishes:
 		return errUnreported
 	}

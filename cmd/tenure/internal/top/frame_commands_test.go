@@ -106,3 +106,19 @@ func TestRender_DetailsShowCommandThatFits(t *testing.T) {
 
 	require.Contains(t, seen.String(), "reset local/orders/billing 7")
 }
+
+// The table's last column has the owner's reason, and is cut at the window's edge.
+func TestRender_TableShowsNoCommandWithoutPrefix(t *testing.T) {
+	t.Parallel()
+
+	f := sampleFrame()
+	f.connection = []string{"--prefix", "/staging"}
+	f.Partitions[7].Condition = inspect.Condition{
+		State: inspect.Failing, Paused: true, Reason: "run: tenure checkpoint truncate local/orders/billing 7 --after N",
+	}
+
+	for width := 80; width <= 240; width++ {
+		shown := f.render(width, 24, screen.Ink{})
+		require.Equal(t, strings.Count(shown, "--after N"), strings.Count(shown, "--after N --prefix /staging"), shown)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
 // tab is one of the views.
@@ -81,6 +82,7 @@ func (f *frame) fullTable() inspect.Table {
 		})
 
 		all = f.PartitionTable(shown, f.Names, true, f.at)
+		omitCommands(&all)
 	case members:
 		all = inspect.MemberTable(f.Members, f.at)
 		all.Drop("WEIGHT", "CAPACITY", "WHY")
@@ -95,6 +97,21 @@ func (f *frame) fullTable() inspect.Table {
 	}
 
 	return all
+}
+
+// omitCommands ends each reason before its command. The window's edge could cut off the flags that select the group's
+// environment. The partition's details have the whole command.
+func omitCommands(all *inspect.Table) {
+	column := slices.Index(all.Head, "WHY")
+	if column < 0 {
+		return
+	}
+
+	for _, row := range all.Rows {
+		if before, command, _ := shell.Cut(row[column]); command != nil {
+			row[column] = before + " …"
+		}
+	}
 }
 
 // columnsOf returns a table's columns. Those with only numbers are aligned to the right.

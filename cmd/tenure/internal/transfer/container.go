@@ -304,6 +304,12 @@ func (c *Container) list(ctx context.Context, group tenure.Group) (*Contents, er
 
 // addBlob adds the record of a blob.
 func (l *Contents) addBlob(name string, metadata map[string]*string, modified time.Time) {
+	// An account with a hierarchical namespace also lists its directories. The group's "checkpoint" and "ownership" would
+	// look like partitions in the legacy layout.
+	if mark := valueOf(metadata, "hdi_isfolder"); mark != nil && strings.EqualFold(*mark, "true") {
+		return
+	}
+
 	if partition, ok := l.legacyPartition(name); ok {
 		l.Legacy = append(l.Legacy, partition)
 		return

@@ -2,6 +2,9 @@ package transfer
 
 import (
 	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"testing"
 
@@ -47,4 +50,35 @@ func TestContainer_WritesNoBlobOutsideItsGroup(t *testing.T) {
 
 	group.Namespace = "a/b"
 	require.ErrorContains(t, c.Write(t.Context(), group, nil), `"a/b" cannot be part of a blob's name`)
+}
+
+// An account with a hierarchical namespace lists each directory as an empty blob.
+func TestContainer_IgnoresDirectories(t *testing.T) {
+	t.Parallel()
+
+	group := tenure.Group{Namespace: "ns.servicebus.windows.net", Stream: "orders", Name: "billing"}
+	blob := func(name, metadata string) string {
+		return fmt.Sprintf("<Blob><Name>%v/%s</Name><Properties><Last-Modified>Mon, 04 Jan 2027 12:00:00 GMT"+
+			"</Last-Modified></Properties><Metadata>%s</Metadata></Blob>", group, name, metadata)
+	}
+
+	// Partition 0 has a checkpoint, and partition 1 only a blob in the legacy layout.
+	blobs := blob("1", "") +
+		blob("checkpoint", "<hdi_isfolder>true</hdi_isfolder>") +
+		blob("checkpoint/0", "<offset>4096</offset><sequencenumber>7</sequencenumber>") +
+		blob("ownership", "<Hdi_isfolder>true</Hdi_isfolder>")
+
+	storage := httptest.NewServer(http.HandlerFunc(func(response http.ResponseWriter, _ *http.Request) {
+		_, _ = fmt.Fprint(response, "<EnumerationResults><Blobs>"+blobs+"</Blobs><NextMarker /></EnumerationResults>")
+	}))
+	defer storage.Close()
+
+	c, err := OpenContainer(storage.URL+"/checkpoints?sig=x", "", nil)
+	require.NoError(t, err)
+
+	found, err := c.list(t.Context(), group)
+	require.NoError(t, err)
+	require.Equal(t, []string{"1"}, found.Legacy)
+	require.Len(t, found.Checkpoints, 1)
+	require.EqualValues(t, 7, found.Checkpoints["0"].Position.SequenceNumber())
 }

@@ -28,7 +28,8 @@ type line struct {
 	Result   *groups.Control  `json:"result,omitzero"`
 	Attempts *groups.Attempts `json:"attempts,omitzero"`
 
-	Kind groups.Kind `json:"kind,omitzero"`
+	Kind    groups.Kind `json:"kind,omitzero"`
+	Removed bool        `json:"removed,omitzero"`
 
 	// Supersedes means that the line takes the place of the partition's earlier line. Any other repetition is an error:
 	// if the outputs of two commands were in one file, we could not know which of them to undo.
@@ -64,6 +65,11 @@ type state struct {
 	Ahead    string `json:"ahead,omitzero"`
 	Retries  string `json:"retries,omitzero"`
 	Skips    int    `json:"skips,omitzero"`
+
+	// Like an operator's controls, an allowance is not exported. An import must not revive it under another release, and
+	// earlier versions reject a line with an unknown field.
+	SkipLimit int `json:"-"`
+
 	Blocked  bool   `json:"blocked,omitzero"`
 	Ledger   string `json:"ledger,omitzero"`
 	Forget   string `json:"forget,omitzero"`
@@ -85,7 +91,7 @@ func writeLines(w io.Writer, all []groups.PartitionRecords, supersedes bool) err
 
 	for _, r := range all {
 		c := r.Checkpoint
-		l := line{Result: r.Finished, Attempts: r.Attempts, Kind: r.Kind, Supersedes: supersedes}
+		l := line{Result: r.Finished, Attempts: r.Attempts, Kind: r.Kind, Removed: r.Removed, Supersedes: supersedes}
 		l.subject = subject{Group: c.Group.String(), Partition: c.PartitionID, Absent: !record.HasPosition(c)}
 		l.state = state(c.State)
 		l.position = position{
@@ -112,40 +118,43 @@ func writeLines(w io.Writer, all []groups.PartitionRecords, supersedes bool) err
 	return nil
 }
 
-// maxLine is the maximum length of a line in bytes. A record is at most 256 KiB, and JSON escaping expands a byte to at
-// most six.
-const maxLine = 2 << 20
-
-// ReadLines reads the records in a file, which must all belong to the same group. If any lines are invalid, it returns
-// no records and an error that lists up to twenty of them.
+// ReadLines reads the records in a file, which may belong to several groups. If any lines are invalid, it returns no
+// records and an error that lists up to twenty of them.
 func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 	const maxErrors = 20
 
+	type partition struct {
+		group tenure.Group
+		id    string
+	}
+
 	var all []groups.PartitionRecords
 	var invalid []error
-	lineOf := make(map[string]int) // by partition
+	lineOf := make(map[partition]int)
 
-	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, maxLine)
+	for values := newValueReader(r); len(invalid) < maxErrors; {
+		value, number, err := values.next()
+		if err != nil {
+			// After a syntax error, there is no telling where the next value begins.
+			if !errors.Is(err, io.EOF) {
+				invalid = append(invalid, fmt.Errorf("line %d: not a checkpoint: %w", number, err))
+			}
 
-	number := 1
-	for ; lines.Scan() && len(invalid) < maxErrors; number++ {
-		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
-			continue
+			break
 		}
 
-		records, supersedes, err := parse(lines.Bytes())
+		records, supersedes, err := parse(value)
 		c := records.Checkpoint
+		key := partition{group: c.Group, id: c.PartitionID}
+
 		switch {
 		case err != nil:
-		case len(all) > 0 && c.Group != all[0].Checkpoint.Group:
-			err = fmt.Errorf("it belongs to %s, not to %s", c.Group, all[0].Checkpoint.Group)
 		case supersedes:
 			all = slices.DeleteFunc(all, func(r groups.PartitionRecords) bool {
-				return r.Checkpoint.PartitionID == c.PartitionID
+				return r.Checkpoint.Group == c.Group && r.Checkpoint.PartitionID == c.PartitionID
 			})
-		case lineOf[c.PartitionID] > 0:
-			err = fmt.Errorf("partition %q is already in line %d", c.PartitionID, lineOf[c.PartitionID])
+		case lineOf[key] > 0:
+			err = fmt.Errorf("partition %q is already in line %d", c.PartitionID, lineOf[key])
 		}
 
 		if err != nil {
@@ -153,12 +162,8 @@ func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 			continue
 		}
 
-		lineOf[c.PartitionID] = number
+		lineOf[key] = number
 		all = append(all, records)
-	}
-
-	if err := lines.Err(); err != nil {
-		invalid = append(invalid, fmt.Errorf("line %d: %w", number, err))
 	}
 
 	if len(invalid) > 0 {
@@ -206,8 +211,9 @@ func parse(text []byte) (_ groups.PartitionRecords, supersedes bool, _ error) {
 		l.Result = &groups.Control{}
 	}
 
-	records := groups.PartitionRecords{Checkpoint: c, Finished: l.Result, Attempts: l.Attempts, Kind: l.Kind}
-	return records, l.Supersedes, nil
+	return groups.PartitionRecords{
+		Checkpoint: c, Finished: l.Result, Attempts: l.Attempts, Kind: l.Kind, Removed: l.Removed,
+	}, l.Supersedes, nil
 }
 
 func (l *line) checkpoint(group tenure.Group) tenure.Checkpoint {

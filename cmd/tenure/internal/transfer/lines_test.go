@@ -51,12 +51,11 @@ func TestReadLines_RejectsInvalidLine(t *testing.T) {
 		`{`: "not a checkpoint",
 		`{"group":"local/orders/billing","partition":"1"}`:                            "neither sequence_number nor offset",
 		`{"group":"local/orders/billing","partition":"","offset":""}`:                 "partition is missing",
-		`{"group":"local/orders/other","partition":"1","offset":""}`:                  "it belongs to local/orders/other",
 		`{"group":"x","partition":"1","offset":""}`:                                   "not a checkpoint",
 		`{"group":"local/orders/billing","partition":"1","offset":1}`:                 "not a checkpoint",
 		`{"group":"local/orders/billing","partition":"1","sequence_number":1.5}`:      "not a checkpoint",
 		`{"group":"local/orders/billing","partition":"1","offset":"","ofset":""}`:     `unknown object member name "ofset"`,
-		`{"group":"local/orders/billing","partition":"1","offset":""} 1`:              "after top-level value",
+		`{"group":"local/orders/billing","partition":"1","offset":""} 1`:              "not a checkpoint",
 		"{\"group\":\"local/orders/billing\",\"partition\":\"\xff\",\"offset\":\"\"}": "invalid UTF-8",
 		`{"group":"local/orders/billing","partition":"1","absent":true,"offset":"1"}`: "it is absent, but has fields",
 		valid: `partition "0" is already in line 1`,
@@ -69,6 +68,37 @@ func TestReadLines_RejectsInvalidLine(t *testing.T) {
 	require.ErrorContains(t, err, "neither sequence_number nor offset")
 }
 
+func TestReadLines_AcceptsFileAsSaved(t *testing.T) {
+	t.Parallel()
+
+	const plain = `{"group":"a/b","partition":"0","sequence_number":1}` + "\n" +
+		`{"group":"a/c","partition":"0","sequence_number":2}` + "\n"
+
+	want, err := ReadLines(strings.NewReader(plain))
+	require.NoError(t, err)
+	require.Len(t, want, 2)
+
+	pretty := strings.NewReplacer("{", "{\n  ", ",", ",\n  ", "}", "\n}").Replace(plain)
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(pretty, ""), "\x00") + "\x00"
+
+	for _, file := range []string{pretty, "\ufeff" + plain, utf16} {
+		read, err := ReadLines(strings.NewReader(file))
+		require.NoError(t, err)
+		require.Equal(t, want, read)
+	}
+
+	for file, words := range map[string]string{
+		pretty[:len(pretty)-10]:              "line 6: not a checkpoint",
+		pretty + pretty:                      `line 16: partition "0" is already in line 6`,
+		"[" + plain + "]":                    "line 1: not a checkpoint: it is a JSON array",
+		`"` + strings.Repeat("x", maxLine):   "it is longer than 2 MiB",
+		strings.Repeat(" ", maxLine) + plain: "it is longer than 2 MiB",
+	} {
+		_, err := ReadLines(strings.NewReader(file))
+		require.ErrorContains(t, err, words)
+	}
+}
+
 func FuzzReadLines(f *testing.F) {
 	f.Add([]byte(`{"group":"local/orders/billing","partition":"0","sequence_number":1,"offset":"a"}`))
 	f.Add([]byte("{\"group\":\"a/b\",\"partition\":\"0\",\"offset\":\"\",\"owner_id\":\"x\"}\n\n{}"))
@@ -78,9 +108,9 @@ func FuzzReadLines(f *testing.F) {
 			require.Empty(t, read)
 			return
 		}
-		partitions := make(map[string]bool)
+		partitions := make(map[[2]string]bool)
 		for _, r := range read {
-			partitions[r.Checkpoint.PartitionID] = true
+			partitions[[2]string{r.Checkpoint.Group.String(), r.Checkpoint.PartitionID}] = true
 		}
 		require.Len(t, partitions, len(read), "each partition once")
 		var again bytes.Buffer

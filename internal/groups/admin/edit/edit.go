@@ -11,6 +11,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -154,9 +155,25 @@ func Truncate(since *groups.Snapshot, r Request, last int64) (tenure.Checkpoint,
 	return c, nil
 }
 
-// Reset sets the position, and clears what belongs to the old one: the list, the retries, the count of skips, and
-// whether the partition is blocked or finished. With reapply, it asks a ledger to forget the events after the new
-// position. Without, it takes back an earlier request of that kind.
+// NeedsTruncate reports whether a partition is paused because its stream has gone back, and its checkpoint still has
+// numbers that [Truncate] would cut.
+func NeedsTruncate(since *groups.Snapshot, partition string) bool {
+	c := since.Checkpoints[partition]
+
+	survived, err := strconv.ParseInt(since.Controls.Paused[partition].Survived, 10, 64)
+	if err != nil || !c.Position.HasSequenceNumber() {
+		return false
+	}
+
+	isLost := func(entry record.Retry) bool { return entry.SequenceNumber > survived }
+	highest := max(c.Position.SequenceNumber(), seqset.Last(handledAhead(c)))
+
+	return highest > survived || slices.ContainsFunc(retriesOf(c), isLost)
+}
+
+// Reset sets the position, and clears what belongs to the old one: the list, the retries, the count of skips and its
+// limit, and whether the partition is blocked or finished. With reapply, it asks a ledger to forget the events after
+// the new position. Without, it takes back an earlier request of that kind.
 //
 // Errors: [ErrNoSequenceNumber] for the new position, if reapply is set; [ErrNeedsReapply].
 func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) (tenure.Checkpoint, error) {
@@ -178,6 +195,7 @@ func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) 
 	c.State.Ahead = ""
 	c.State.Retries = ""
 	c.State.Skips = 0
+	c.State.SkipLimit = 0
 	c.State.Blocked = false
 	c.State.Finished = false
 
@@ -191,18 +209,34 @@ func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) 
 	return c, nil
 }
 
-// Retry ends the delays of the failed events, and reports whether there were any.
-func Retry(since *groups.Snapshot, r Request) (_ tenure.Checkpoint, wasDelayed bool) {
+// Retry ends the delays of the failed events. If the partition [IsSkipping], it also allows that many further skips in
+// a row, in place of an earlier allowance. It reports whether it has done either.
+func Retry(since *groups.Snapshot, r Request, allowSkips int) (_ tenure.Checkpoint, isEdited bool) {
 	c := r.stored(since)
 
 	failed := retriesOf(c)
 	for i := range failed {
-		wasDelayed = wasDelayed || !failed[i].Due.IsZero()
+		isEdited = isEdited || !failed[i].Due.IsZero()
 		failed[i].Due = time.Time{}
 	}
 
 	c.State.Retries = record.EncodeRetries(failed)
-	return c, wasDelayed
+
+	if allowSkips > 0 && IsSkipping(since, r.Partition) {
+		c.State.SkipLimit = c.State.Skips + min(allowSkips, math.MaxInt32-c.State.Skips)
+		isEdited = true
+	}
+
+	return c, isEdited
+}
+
+// IsSkipping reports whether a partition is in a series of skips. Any other would keep an allowance for as long as it
+// is idle, and might spend it on a release that the operator has never seen.
+func IsSkipping(since *groups.Snapshot, partition string) bool {
+	c := since.Checkpoints[partition]
+
+	// The checkpoint of a Loop may still be before the series.
+	return c.State.Skips > 0 || (record.HasPosition(c) && since.Failures[partition].IsAtSkipLimit())
 }
 
 // DropsOffset reports whether next replaces a checkpoint by one that lacks an offset which the partition's program may
@@ -220,7 +254,7 @@ func DropsOffset(since *groups.Snapshot, next tenure.Checkpoint) bool {
 // without an offset.
 func hasConsumer(since *groups.Snapshot, partition string) bool {
 	// Only a consumer pauses its own partition. The commands in the pause's reason must work after the fleet has stopped.
-	if since.Controls.Paused[partition].Failed {
+	if pause := since.Controls.Paused[partition]; pause.Failed && !pause.Lost {
 		return true
 	}
 

@@ -110,10 +110,29 @@ func TestReset_IsIdempotent(t *testing.T) {
 func TestRetry_EndsOnlyDelays(t *testing.T) {
 	t.Parallel()
 
-	got, wasDelayed := edit.Retry(snapshotOf(full()), request)
+	got, wasDelayed := edit.Retry(snapshotOf(full()), request, 0)
 	require.True(t, wasDelayed)
 
 	want := full()
 	want.State.Retries = "43,attempts=2 62,attempts=1"
 	require.Equal(t, want, got)
+}
+
+func TestRetry_AllowsSkipsOnlyInSeries(t *testing.T) {
+	t.Parallel()
+
+	// Three events are skipped. The second command replaces the allowance of the first.
+	first, _ := edit.Retry(snapshotOf(full()), request, 100)
+	second, isEdited := edit.Retry(snapshotOf(first), request, 40)
+	require.True(t, isEdited)
+	require.Equal(t, 3, second.State.Skips)
+	require.Equal(t, 43, second.State.SkipLimit)
+
+	// A reset ends the series, and its allowance.
+	reset, err := edit.Reset(snapshotOf(second), request, tenure.At(7), false)
+	require.NoError(t, err)
+
+	after, isEdited := edit.Retry(snapshotOf(reset), request, 40)
+	require.False(t, isEdited)
+	require.Zero(t, after.State.SkipLimit)
 }

@@ -31,9 +31,9 @@ its partitions within --ttl and resume from its last checkpoints. This command c
 only inspect them, use "tenure peek".
 
 Other programs: The command refuses to join a group that other programs consume from, such as Go
-programs, "tenure run" or Event Hubs SDK clients, and exits if one joins later. --share-group allows
-them. The command cannot detect a program that is not running, and would advance its checkpoints. It
-does not disconnect event hub readers outside its group unless you add --exclusive.
+programs, "tenure run" or Event Hubs SDK clients, even while they are stopped. It exits if one joins
+later. --share-group allows them. The command does not disconnect event hub readers outside its
+group unless you add --exclusive.
 
 ` + consume.HubHelp + `
 If Event Hubs rejects the key, the command rereads the connection string file. A process that cannot
@@ -48,11 +48,12 @@ key (the partition key), message_id, correlation_id, content_type, properties an
 where set, and body_value if the body is not bytes. Times are in RFC 3339 format. Binary values are
 written as {"base64":"..."}.
 
-Checkpoints: An event is checkpointed only after it has been written to standard output. On Linux,
-if that is a pipe, the command also waits until the reader has read the event. After a crash, the
-next owner may repeat events, but it skips none. If the reader of the pipe exits, the command exits
-too. Everything that the reader has read counts as handled, and programs such as jq read ahead. To
-handle events one at a time, read them with "while read -r event", or run workers with "tenure run".
+Checkpoints: An event is checkpointed only after it has been written to standard output. If that is
+a file, the command syncs it first. On Linux, if it is a pipe, the command waits until the reader
+has read the event. After a crash, the next owner may repeat events, but it skips none. If the
+reader of the pipe exits, the command exits too. Everything that the reader has read counts as
+handled, and programs such as jq read ahead. To handle events one at a time, read them with
+"while read -r event", or run workers with "tenure run".
 
 Start: A partition with a checkpoint resumes after it. Other partitions start at --from. With
 offset:N or sequence:N, the first event is the one with that offset or sequence number. "latest" is

@@ -19,7 +19,7 @@ type partitionFlags struct {
 func (f *partitionFlags) definePartitions(flags *pflag.FlagSet) {
 	flags.IntVar(&f.partitions, "partitions", 0, "number of partitions; their IDs are 0, 1, 2, ...")
 	flags.Var(&cli.ListValue{All: &f.partitionIDs}, "partition-ids",
-		"`ids` of the partitions, separated by commas, instead of --partitions")
+		"`ids` of the partitions, separated by commas or line breaks (not spaces), instead of --partitions")
 }
 
 // checkPartitions requires exactly one of the flags.
@@ -29,9 +29,8 @@ func (f *partitionFlags) checkPartitions(p *cli.Problems) {
 		p.Addf("--partitions and --partition-ids are mutually exclusive; omit one of them")
 	case p.Given("partition-ids"):
 		sorted := slices.Sorted(slices.Values(f.partitionIDs))
-		hasEmpty := len(sorted) == 0 || sorted[0] == ""
 		hasDuplicates := len(slices.Compact(sorted)) != len(f.partitionIDs)
-		p.Wantf(!hasEmpty && !hasDuplicates,
+		p.Wantf(len(sorted) > 0 && !hasDuplicates,
 			"--partition-ids must be IDs separated by commas, each given once, not %q", strings.Join(f.partitionIDs, ","))
 	default:
 		p.Wantf(f.partitions > 0 && f.partitions <= maxPartitions,

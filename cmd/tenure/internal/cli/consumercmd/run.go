@@ -57,8 +57,8 @@ invalid, and the line number. Workers that need no checkpoints can ignore both. 
 docs/worker-protocol.md for details and for example workers in shell, Python and Node.
 
 Output: A checkpoint is stored, and a part of a job is done, only after the lines that the worker
-wrote before it to standard output are printed. If they cannot be written, or are not read within
---drain-timeout of a stop signal, the command fails.
+wrote before it to standard output are printed, and synced if that is a file. If they cannot be
+written, or are not read within --drain-timeout of a stop signal, the command fails.
 
 Moves: The worker receives SIGTERM, and then SIGKILL if it has not exited within --drain-timeout.
 Only then does the partition's next worker start.
@@ -75,7 +75,7 @@ and no shell interprets it. The check fails if the program exits with a status o
 for 5 s. After 30 s of failures the partitions move, if at least half of the processes are healthy.
 
 Jobs: With --on-exit finish, the partitions are the parts of a job. When a worker exits with status
-0, its part is done and no process starts it again. With any other status, the worker is restarted.
+0, its part is done, with the exception below. With any other status, the worker is restarted.
 After --max-attempts starts without a new checkpoint, counted over all processes and including
 crashes, its part has failed, and the other parts continue. A worker that knows better writes
 {"failed":"permanent"} to descriptor 3 before it exits, and its part fails immediately. After
@@ -92,6 +92,9 @@ the order, pad the numbers (--partition-ids "$(seq -s, -w 1 100)"), or put a fix
 (--partition-ids 1:may,2:april). From a part's fourth failure in a row, another one takes its place
 while it waits. A process sets aside at most 4 times --capacity such parts, which limits what an
 outage can fail.
+
+After a stop signal to all processes, which systemd sends by default, status 0 does not count: the
+worker may have stopped midway, so its part is repeated without using an attempt.
 
 Moves and shutdowns do not interrupt a job's worker. It receives no SIGTERM, and the command waits
 up to --drain-timeout for it. After that it is killed and its part is repeated. If parts take

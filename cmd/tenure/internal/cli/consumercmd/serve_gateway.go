@@ -26,6 +26,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/textfile"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -148,12 +149,12 @@ func (f *gatewayFlags) close() {
 }
 
 func readAccountKey(file string) ([]byte, error) {
-	text, err := os.ReadFile(file) //nolint:gosec // The user names it.
+	text, err := textfile.Read(file, textfile.MaxSecret)
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--account-key-file cannot be read", Err: err}
 	}
 
-	key, err := base64.StdEncoding.DecodeString(trim.Space(string(text)))
+	key, err := base64.StdEncoding.DecodeString(trim.Space(text))
 	if err != nil || len(key) < minKeyBytes {
 		return nil, problem.Misuse(fmt.Sprintf("--account-key-file must contain at least %d bytes in base64", minKeyBytes),
 			"To create a key: "+createKey)

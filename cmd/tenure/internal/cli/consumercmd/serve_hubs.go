@@ -4,17 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/loglimit"
 )
 
 // hubTimeout is how long a client's request waits for the event hub.
@@ -26,9 +27,22 @@ type hubClients struct {
 	from         hubconn.Credentials // without a connection string, the Azure identity
 	authFailures *authfail.Log
 	log          *zap.Logger
+	identity     *identityWatch
 
 	mu      sync.Mutex
 	clients map[tenure.Group]openedHub // by namespace and event hub
+}
+
+func newHubClients(from hubconn.Credentials, authFailures *authfail.Log, log *zap.Logger) *hubClients {
+	h := &hubClients{from: from, authFailures: authFailures, log: log, clients: make(map[tenure.Group]openedHub)}
+	h.identity = &identityWatch{ask: h.askWithIdentity, log: loglimit.New(log), generations: make(map[tenure.Group]string)}
+
+	return h
+}
+
+// hubOf returns a group without its name, which identifies its event hub.
+func hubOf(group tenure.Group) tenure.Group {
+	return tenure.Group{Namespace: group.Namespace, Stream: group.Stream}
 }
 
 // openedHub is a hub's client, or why the credentials do not cover that hub.
@@ -42,7 +56,7 @@ func (h *hubClients) client(group tenure.Group) (*hubconn.Client, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	hub := tenure.Group{Namespace: group.Namespace, Stream: group.Stream}
+	hub := hubOf(group)
 	opened, found := h.clients[hub]
 	if !found {
 		opened.client, opened.err = h.open(group)
@@ -63,7 +77,7 @@ func (h *hubClients) open(group tenure.Group) (*hubconn.Client, error) {
 		return client, err
 	}
 
-	// A rejected identity must not fail /healthz. Once the group has started we stop asking, so nothing would end that.
+	// A rejected identity must not fail /healthz. It may not be the program's, and a group that has started needs none.
 	client, err := h.from.Open(group, "", nil)
 	if errors.Is(err, tokenhosts.ErrUnlisted) {
 		// The log does not show the advice of an error.
@@ -74,80 +88,91 @@ func (h *hubClients) open(group tenure.Group) (*hubconn.Client, error) {
 	return client, err
 }
 
-// readPartitions returns the partition IDs of a group's event hub, and refreshes its client's generation.
-func (h *hubClients) readPartitions(ctx context.Context, group tenure.Group) ([]string, error) {
+// describe returns the partition IDs of a group's event hub, and its creation time, which distinguishes it from a
+// deleted hub of the same name. Both are empty if the hub does not respond.
+//
+// Without a connection string it does not wait for the hub. It then returns no IDs, which would be out of date.
+func (h *hubClients) describe(ctx context.Context, group tenure.Group) (ids []string, generation string) {
+	if h.from.ConnectionString == "" {
+		if !h.from.TokenHosts.AllowsHub(group.Namespace) {
+			return nil, ""
+		}
+
+		return nil, h.identity.generation(ctx, group)
+	}
+
 	client, err := h.client(group)
 	if err != nil {
-		return nil, err
+		return nil, ""
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 
 	properties, err := client.HubProperties(ctx, time.Now())
-	return properties.PartitionIDs, err
+	if err != nil {
+		warnOfSilentHub(h.log, group, err)
+		return nil, ""
+	}
+
+	return properties.PartitionIDs, client.Generation()
 }
 
-// describe returns the partition IDs of a group's event hub, and its creation time, which distinguishes it from a
-// deleted hub of the same name. Both are empty if the hub does not respond.
-//
-// It does not use the Azure identity: the machine may have none, or not the program's, and running groups would wait.
-func (h *hubClients) describe(ctx context.Context, group tenure.Group) (ids []string, generation string) {
-	if h.from.ConnectionString == "" {
-		return nil, ""
-	}
-
-	client, err := h.client(group)
-	if err != nil {
-		return nil, ""
-	}
-
-	ids, err = h.readPartitions(ctx, group)
-	if err != nil {
-		h.log.Warn("reading the properties of an event hub failed (will retry)",
-			zap.String("event_hub", group.Stream), zap.Error(err))
-
-		return nil, ""
-	}
-
-	return ids, client.Generation()
+func warnOfSilentHub(log *zap.Logger, group tenure.Group, err error) {
+	log.Warn("reading the properties of an event hub failed (will retry)",
+		zap.String("event_hub", group.Stream), zap.Error(err))
 }
 
-// latestPosition returns the position of a partition's last event, and the IDs of all partitions.
-func (h *hubClients) latestPosition(
-	ctx context.Context, group tenure.Group, id string,
-) (at tenure.Position, existing []string, err error) {
+// askWithIdentity returns the creation time of a group's event hub.
+func (h *hubClients) askWithIdentity(ctx context.Context, group tenure.Group) (string, error) {
 	client, err := h.client(group)
 	if err != nil {
-		return at, nil, err
+		return "", err
 	}
 
-	existing, err = h.readPartitions(ctx, group)
-	switch {
-	case err != nil:
-		return at, nil, err
-	case !slices.Contains(existing, id):
-		return at, nil, noPartition(id, existing)
+	// The SDK connects before it asks for a token. A machine without an identity has no business with the hub.
+	if err := h.from.CheckIdentity(ctx); err != nil {
+		return "", err
+	}
+
+	properties, err := client.GetEventHubProperties(ctx, nil)
+	if err != nil {
+		return "", err
+	}
+
+	return hubclient.GenerationOf(properties), nil
+}
+
+// groupHub is the event hub of a group, for package sdkstart. Each query waits for at most hubTimeout.
+type groupHub struct {
+	clients *hubClients
+	group   tenure.Group
+}
+
+func (g groupHub) GetEventHubProperties(
+	ctx context.Context, options *azeventhubs.GetEventHubPropertiesOptions,
+) (azeventhubs.EventHubProperties, error) {
+	client, err := g.clients.client(g.group)
+	if err != nil {
+		return azeventhubs.EventHubProperties{}, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 
-	end, err := client.GetPartitionProperties(ctx, id, nil)
-	if err != nil {
-		return at, nil, fmt.Errorf("get the partition's last event: %w", err)
-	}
-
-	at = tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset)
-	if end.IsEmpty && (at.SequenceNumber() < 0 || at.Offset() == "") {
-		at = record.BeforeFirst()
-	}
-
-	return at.WithGeneration(client.Generation()), existing, nil
+	return client.GetEventHubProperties(ctx, options)
 }
 
-var errNoPartition = errors.New("the event hub has no partition")
+func (g groupHub) GetPartitionProperties(
+	ctx context.Context, id string, options *azeventhubs.GetPartitionPropertiesOptions,
+) (azeventhubs.PartitionProperties, error) {
+	client, err := g.clients.client(g.group)
+	if err != nil {
+		return azeventhubs.PartitionProperties{}, err
+	}
 
-func noPartition(id string, existing []string) error {
-	return fmt.Errorf("%w %.128q, only %v", errNoPartition, id, existing)
+	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
+	defer cancel()
+
+	return client.GetPartitionProperties(ctx, id, options)
 }

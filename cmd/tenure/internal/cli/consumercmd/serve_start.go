@@ -3,92 +3,127 @@ package consumercmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"sync"
 
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/sdkstart"
 )
 
-// latestStart implements --start latest, which is meant for a new group. A partition that is added later would lose the
-// events that arrive before a client claims it, so it starts at its first event.
-//
-// Members use the same rule, see consumer.StartAtLatest: a partition was added if the group has a list of partitions
-// that lacks it. Checkpoints alone cannot tell, because clients may claim the partitions of a new group over minutes.
-type latestStart struct {
+// The values of --start.
+const (
+	startEarliest  = "earliest"
+	startLatest    = "latest"
+	startAsProgram = "program"
+)
+
+// groupStarts implements --start. The flag matters only in a new group. In any other, a partition without a checkpoint
+// starts at its first event, unless the program has a fixed position. Package sdkstart explains why.
+type groupStarts struct {
 	hubs     *hubClients
 	records  *groups.Store
 	failures *startFailures
+	stop     func() // stops the command
+
+	mu      sync.Mutex
+	latest  map[tenure.Group]*sdkstart.Latest // guarded by mu
+	refusal error                             // guarded by mu; why stop was called
 }
 
-func newLatestStart(hubs *hubClients, records *groups.Store, log *zap.Logger) *latestStart {
-	failures := &startFailures{records: records, log: loglimit.New(log), groups: make(map[tenure.Group]*failingGroup)}
-	return &latestStart{hubs: hubs, records: records, failures: failures}
+func newGroupStarts(hubs *hubClients, records *groups.Store, log *zap.Logger, stop func()) *groupStarts {
+	return &groupStarts{
+		hubs: hubs, records: records, stop: stop,
+		failures: &startFailures{records: records, log: loglimit.New(log), groups: make(map[tenure.Group]failingGroup)},
+		latest:   make(map[tenure.Group]*sdkstart.Latest),
+	}
 }
 
-// position returns the first checkpoint of a partition. It needs the hub only if that is the latest event.
-func (s *latestStart) position(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
-	listed, isNew, err := s.read(ctx, group)
-	switch {
-	case err != nil:
-		return tenure.Position{}, err
-	case !isNew && !slices.Contains(listed, id):
-		return s.beforeFirst(ctx, group, id)
+// configure sets the server's options for a value of --start.
+func (s *groupStarts) configure(options *serve.Options, start string) {
+	switch start {
+	case "":
+		options.Start = s.firstEventUnlessNew
+	case startEarliest:
+		options.Start = s.firstEvent
+	case startLatest:
+		options.BeforeClaim = s.startAtLatest
+		options.Start = s.firstEvent
+	case startAsProgram:
+		// Nothing is stored, so each owner starts where the program says.
 	}
-
-	// With a list, the group is no longer new, so write that only once we have a position too.
-	at, existing, err := s.hubs.latestPosition(ctx, group, id)
-	switch {
-	case errors.Is(err, errNoPartition):
-		// --partitions may list too many. No event stays unread because of that, so the gateway is still ready.
-		return at, err
-	case err != nil:
-		return at, s.failures.add(group, id, isNew, err)
-	case !isNew:
-		return at, nil
-	}
-
-	// Ask etcd again after the hub. Otherwise another process could start the group, the hub could grow, and we would
-	// list the added partitions too.
-	listed, isNew, err = s.read(ctx, group)
-	switch {
-	case err != nil:
-		return tenure.Position{}, err
-	case isNew:
-		return at, s.records.AddPartitions(ctx, group, existing)
-	case slices.Contains(listed, id):
-		return at, nil
-	}
-
-	return s.beforeFirst(ctx, group, id)
 }
 
-// beforeFirst returns the start of a partition that the group did not begin with. It does not add the partition to the
-// list. If we crashed before its checkpoint is written, the next owner would start at the latest event.
-func (s *latestStart) beforeFirst(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
+// startAtLatest gives a new group its checkpoints.
+func (s *groupStarts) startAtLatest(ctx context.Context, group tenure.Group) error {
+	s.mu.Lock()
+	latest := s.latest[group]
+	if latest == nil {
+		latest = sdkstart.NewLatest(s.records, group, groupHub{s.hubs, group}, func(string) bool { return true })
+		s.latest[group] = latest
+	}
+
+	s.mu.Unlock()
+
+	err := latest.Start(ctx)
+	if errors.Is(err, sdkstart.ErrHub) {
+		return s.failures.add(group, err)
+	}
+
+	return err
+}
+
+// firstEvent returns the first checkpoint of a partition, unless the hub is known to lack that partition.
+func (s *groupStarts) firstEvent(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
 	existing, generation := s.hubs.describe(ctx, group)
 	if len(existing) > 0 && !slices.Contains(existing, id) {
-		return tenure.Position{}, noPartition(id, existing)
+		return tenure.Position{}, fmt.Errorf("the event hub has no partition %.128q, only %v", id, existing)
 	}
 
 	return record.BeforeFirst().WithGeneration(generation), nil
 }
 
-// read returns the group's list of partitions, and whether the group is new.
-func (s *latestStart) read(ctx context.Context, group tenure.Group) (listed []string, isNew bool, err error) {
-	listed, err = s.records.ListPartitions(ctx, group)
-	if err != nil || listed != nil {
-		return listed, false, err
+// firstEventUnlessNew is firstEvent, but stops the command in a new group. No default is right there: the first event
+// would replay the whole retention for most programs, and the latest would skip it for the others.
+func (s *groupStarts) firstEventUnlessNew(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
+	isNew, err := sdkstart.IsNew(ctx, s.records, group)
+	switch {
+	case err != nil:
+		return tenure.Position{}, err
+	case !isNew:
+		return s.firstEvent(ctx, group, id)
 	}
 
-	// Read both at one revision. Another process may just have written the list, and then its first checkpoint.
-	seen, err := s.records.Read(ctx, group)
-	if err != nil {
-		return nil, false, err
+	refusal := problem.Misuse(fmt.Sprintf("group %v has no checkpoints, so --start is required", group),
+		"Give the program's own start position: --start earliest, --start latest, or --start program if that is "+
+			"fixed or the program never checkpoints. If the group should have checkpoints, check --endpoints and --prefix, "+
+			"or import them: see docs/migration.md.")
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.refusal = refusal
+	s.stop()
+
+	return tenure.Position{}, refusal
+}
+
+// outcome returns the command's error, given that of serving. A refusal comes first: the program may fail because of
+// it.
+func (s *groupStarts) outcome(served error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.refusal != nil {
+		return s.refusal
 	}
 
-	return seen.Controls.Partitions, seen.IsNew(), nil
+	return served
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -13,43 +12,42 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/sdkstart"
 	"github.com/tenure-go/tenure/internal/shell"
 )
 
-// startFailureLife is how long a failed start makes the gateway unready. A client that still wants the partition claims
+// startFailureLife is how long a failed start makes the gateway unready. A client that still wants a partition claims
 // it again in its next round. One that has stopped using the group must not stay unready for good.
 const startFailureLife = 5 * time.Minute
 
-// startFailures tracks the partitions that got no position from --start latest, because their hub could not be read.
+// startFailures tracks the new groups that got no position from --start latest, because their hub could not be read.
 // Otherwise a program would look healthy while it reads nothing from one of its hubs.
 type startFailures struct {
 	records *groups.Store
 	log     *zap.Logger
 
 	mu     sync.Mutex
-	groups map[tenure.Group]*failingGroup // guarded by mu
+	groups map[tenure.Group]failingGroup // guarded by mu
 }
 
-type failingGroup struct {
-	since      time.Time            // of the first failure
-	partitions map[string]time.Time // the latest failure of each
-}
+// failingGroup has the times of a group's first and latest failure.
+type failingGroup struct{ first, latest time.Time }
 
 // add records and logs a failure, and returns the claim's error.
-func (f *startFailures) add(group tenure.Group, id string, isNew bool, cause error) error {
+func (f *startFailures) add(group tenure.Group, cause error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.groups[group] == nil {
-		f.groups[group] = &failingGroup{since: time.Now(), partitions: make(map[string]time.Time)}
+	failing, found := f.groups[group]
+	failing.latest = time.Now()
+	if !found {
+		failing.first = failing.latest
 	}
 
-	failing := f.groups[group]
-	failing.partitions[id] = time.Now()
+	f.groups[group] = failing
 
-	f.log.Warn("partition has no start position, because its event hub cannot be read (will retry)",
-		zap.Stringer("group", group), zap.String("partition", id), zap.Error(cause),
-		zap.String("remedy", failing.remedy(group, isNew, []string{id})))
+	f.log.Warn("group has no start position, because its event hub cannot be read (will retry)",
+		zap.Stringer("group", group), zap.Error(cause), zap.String("remedy", failing.remedy(group)))
 
 	return unreadable(group)
 }
@@ -58,64 +56,43 @@ func unreadable(group tenure.Group) error {
 	return errors.New("--start latest cannot read " + group.Namespace + "/" + group.Stream)
 }
 
-// remedy advises how to start a new group, or else these partitions.
-func (g *failingGroup) remedy(group tenure.Group, isNew bool, ids []string) string {
-	reset := shell.Command("tenure checkpoint reset", slices.Insert(ids, 0, group.String())...)
-	if isNew {
-		reset = shell.Command("tenure checkpoint reset", group.String()).With("--all", "--if-new")
-	}
-
+// remedy advises how to start the group.
+func (g failingGroup) remedy(group tenure.Group) string {
 	// With "latest", an operator who runs the command an hour later would skip that hour.
-	reset = reset.With("--to", g.since.UTC().Format("2006-01-02T15:04:05.000Z")).With("--source", "eventhubs")
+	reset := shell.Command("tenure checkpoint reset", group.String()).With("--all", "--if-new").
+		With("--to", g.first.UTC().Format("2006-01-02T15:04:05.000Z")).With("--source", "eventhubs")
 
 	return "give the gateway access to the hub, or run this with a credential for it: " + reset.String()
 }
 
-// check returns an error if a partition that has failed recently still has no checkpoint. It omits the cause, because
-// probes are not authenticated.
+// check returns an error if a group that has failed recently is still new. It omits the cause, because probes are not
+// authenticated.
 func (f *startFailures) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
 	f.mu.Lock()
-	failing := slices.Collect(maps.Keys(f.groups))
+	maps.DeleteFunc(f.groups, func(_ tenure.Group, g failingGroup) bool {
+		return time.Since(g.latest) >= startFailureLife
+	})
+
+	recent := maps.Clone(f.groups)
 	f.mu.Unlock()
 
-	for _, group := range failing {
+	for group, failing := range recent {
 		// Another process or an operator may have stored the checkpoints.
-		now, err := f.records.Read(ctx, group)
-		if err != nil {
+		isNew, err := sdkstart.IsNew(ctx, f.records, group)
+		switch {
+		case err != nil:
 			return fmt.Errorf("check whether %v has started: %w", group, err)
+		case isNew:
+			return fmt.Errorf("%w; %s", unreadable(group), failing.remedy(group))
 		}
 
-		if err := f.checkGroup(now); err != nil {
-			return err
-		}
+		f.mu.Lock()
+		delete(f.groups, group)
+		f.mu.Unlock()
 	}
 
 	return nil
-}
-
-func (f *startFailures) checkGroup(now *groups.Snapshot) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	// A concurrent probe may have been faster.
-	failing := f.groups[now.Group]
-	if failing == nil {
-		return nil
-	}
-
-	maps.DeleteFunc(failing.partitions, func(id string, failedAt time.Time) bool {
-		_, hasStarted := now.Checkpoints[id]
-		return hasStarted || time.Since(failedAt) >= startFailureLife
-	})
-
-	if len(failing.partitions) == 0 {
-		delete(f.groups, now.Group)
-		return nil
-	}
-
-	ids := slices.Sorted(maps.Keys(failing.partitions))
-	return fmt.Errorf("%w; %s", unreadable(now.Group), failing.remedy(now.Group, now.IsNew(), ids))
 }

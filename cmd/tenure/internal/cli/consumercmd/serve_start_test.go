@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -21,13 +22,12 @@ func TestLatestStart_IsReadyOnceProgramHasGivenUp(t *testing.T) {
 
 	// The gateway has no credential for this host.
 	group := tenure.Group{Namespace: "shop.invalid", Stream: "orders", Name: "billing"}
-	start := newLatestStart(&hubClients{clients: make(map[tenure.Group]openedHub)}, records, zap.NewNop())
+	starts := newGroupStarts(newHubClients(hubconn.Credentials{}, nil, zap.NewNop()), records, zap.NewNop(), nil)
 
-	_, err = start.position(t.Context(), group, "0")
-	require.Error(t, err)
-	require.ErrorContains(t, start.failures.check(t.Context()), "--if-new")
+	require.Error(t, starts.startAtLatest(t.Context(), group))
+	require.ErrorContains(t, starts.failures.check(t.Context()), "--if-new")
 
 	// The program stops using the group, and never claims again.
-	start.failures.groups[group].partitions["0"] = time.Now().Add(-startFailureLife)
-	require.NoError(t, start.failures.check(t.Context()))
+	starts.failures.groups[group] = failingGroup{latest: time.Now().Add(-startFailureLife)}
+	require.NoError(t, starts.failures.check(t.Context()))
 }

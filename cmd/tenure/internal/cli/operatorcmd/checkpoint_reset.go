@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/record/ledger"
 )
 
 const resetHelp = `Set the checkpoints of partitions, to replay events or to skip them. Handling continues after the
@@ -183,7 +184,27 @@ func (s *groupScope) reset(f resetFlags, named []string, to consume.Target) erro
 		r.derive = f.checkpointFor
 	}
 
+	if applied := idsOf(lists.Filter(targets, precedesApplied)); len(applied) > 0 && !f.reapply {
+		s.Notef("the handler is exactly-once, so this reset does not repeat the events that it has applied (partitions: "+
+			"%s). To apply them again, delete their results, and add --reapply: see "+
+			"docs/operations/replay.md#apply-events-again", inspect.Some(applied, 8))
+	}
+
 	return s.rewrite(r)
+}
+
+// precedesApplied reports whether a target's ledger has applied events after the new position. A position without a
+// sequence number, such as one that a dry run could not resolve, counts as the earliest.
+func precedesApplied(t target) bool {
+	at := t.Checkpoint.Position
+	summary, _ := ledger.Decode(t.Checkpoint.State.Ledger)
+
+	// Each generation has a record of its own.
+	if summary.Generation != "" && at.Generation() != "" && summary.Generation != at.Generation() {
+		return false
+	}
+
+	return slices.ContainsFunc(summary.Applied, func(s ledger.Segment) bool { return s.To > at.SequenceNumber() })
 }
 
 // isInFuture reports whether a target is a time to come, as a local time with a Z can be. The minute allows for a time

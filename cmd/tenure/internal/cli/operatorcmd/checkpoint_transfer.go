@@ -72,6 +72,10 @@ func openBlobs(a *cli.App, address string) (*transfer.Container, error) {
 const exportHelp = `Write the checkpoints of a group to a file or to standard output, one JSON object per line. "tenure
 checkpoint import" reads this format. All checkpoints are read at the same etcd revision. A partition
 without a checkpoint gets a line with "absent":true. A job's lines include results and errors.
+Operator controls and skipped events are not exported, and the command counts them on standard error.
+
+With --all-groups instead of GROUP, the command writes all groups under the prefix to one file. It
+writes nothing if any checkpoint cannot be read.
 
 If FILE is the URL of an Azure Blob storage container, the command writes the checkpoints to it, and
 Event Hubs clients that use the container resume from them. Stop the fleet first. See
@@ -90,7 +94,7 @@ A checkpoint without an offset, as Java writes it, is exported with a warning. T
 clients continue at its sequence number, but the Go, JavaScript and Python clients cannot use it.
 ` + blobHelp
 
-// exportFlags are the flags of "tenure checkpoint export". All of them are for containers.
+// exportFlags are the flags of "tenure checkpoint export" that are for containers.
 type exportFlags struct {
 	names               string
 	dryRun, allowRewind bool
@@ -98,13 +102,20 @@ type exportFlags struct {
 
 func checkpointExportCommand(a *cli.App) *cobra.Command {
 	var f exportFlags
+	var allGroups bool
+
 	command := &cobra.Command{
 		Use: "export", Short: "Write checkpoints to a file or to Blob storage", Long: exportHelp,
 		Example: "  tenure checkpoint export orders/billing billing.jsonl\n" +
+			"  tenure checkpoint export --all-groups backup.jsonl\n" +
 			"  tenure checkpoint export 'ns.servicebus.windows.net/orders/$Default' \\\n" +
 			"    https://account.blob.core.windows.net/checkpoints --names exact --dry-run",
 		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
+			if allGroups {
+				return exportAllGroups(command.Context(), a, append(args, "-")[0], f)
+			}
+
 			file := append(args, "-")[1]
 			if isContainer(file) {
 				if err := checkNames(f.names, args[0]); err != nil {
@@ -117,18 +128,23 @@ func checkpointExportCommand(a *cli.App) *cobra.Command {
 
 			return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
 				snapshot := s.mirror.Snapshot()
-				if err := checkReadable(snapshot); err != nil {
+				if err := cmp.Or(snapshot.LaterFormat, checkReadable(snapshot)); err != nil {
 					return err
 				}
 
-				switch {
-				case isContainer(file):
+				if isContainer(file) {
 					return s.exportToBlobs(file, snapshot, f)
-				case file == "-":
+				}
+
+				if err := s.noteNotExported(snapshot); err != nil {
+					return err
+				}
+
+				if file == "-" {
 					return s.printRecords(snapshot, inspect.PartitionNames(snapshot))
 				}
 
-				return s.exportToFile(file, snapshot)
+				return exportToFile(a, file, snapshot)
 			})
 		},
 	}
@@ -137,7 +153,10 @@ func checkpointExportCommand(a *cli.App) *cobra.Command {
 	command.Flags().StringVar(&f.names, "names", "",
 		"the `spelling` of blob names that the fleet's client reads: lowercase or exact; required for a container")
 	command.Flags().BoolVar(&f.dryRun, "dry-run", false, "show the changes in the container without making them")
-	return a.Takes(command, cli.GroupArgument(), cli.PathArgument("FILE").Optional())
+	command.Flags().BoolVar(&allGroups, "all-groups", false, "export all groups under the prefix, instead of GROUP")
+
+	a.Takes(command, cli.GroupArgument(), cli.PathArgument("FILE").Optional())
+	return a.TakesWith(command, "all-groups", cli.PathArgument("FILE").Optional())
 }
 
 // The values of --names.
@@ -171,9 +190,9 @@ func checkNames(names, text string) error {
 	return nil
 }
 
-// exportToFile writes the checkpoints to a file. It keeps an existing file under another name, because those
-// checkpoints may be the only way to roll back.
-func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error {
+// exportToFile writes the checkpoints of snapshots of one revision to a file. It keeps an existing file under another
+// name, because those checkpoints may be the only way to roll back.
+func exportToFile(a *cli.App, name string, snapshots ...*groups.Snapshot) error {
 	former, err := os.Lstat(name)
 	if err == nil && !former.Mode().IsRegular() {
 		return problem.Misuse("FILE is not a regular file: "+name, "Use another name, or - for standard output.")
@@ -186,11 +205,10 @@ func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error 
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}
 
-	all := lists.Map(inspect.PartitionNames(snapshot), snapshot.RecordsOf)
-	err = errors.Join(transfer.WriteLines(file, all), file.Sync(), file.Close())
+	err = errors.Join(transfer.WriteLines(file, recordsOf(snapshots)), file.Sync(), file.Close())
 	if err == nil && former != nil {
 		kept := unusedName(name)
-		s.Notef("the earlier %s is now %s", name, kept)
+		a.Notef("the earlier %s is now %s", name, kept)
 		err = os.Rename(name, kept)
 	}
 
@@ -202,8 +220,13 @@ func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error 
 		return errors.Join(fmt.Errorf("write %s: %w", name, err), os.Remove(file.Name()))
 	}
 
-	s.Notef("%s written to %s, from revision %d",
-		screen.Count(len(snapshot.Checkpoints), "checkpoint", "checkpoints"), name, snapshot.Revision)
+	checkpoints := 0
+	for _, snapshot := range snapshots {
+		checkpoints += len(snapshot.Checkpoints)
+	}
+
+	a.Notef("%s written to %s, from revision %d",
+		screen.Count(checkpoints, "checkpoint", "checkpoints"), name, snapshots[0].Revision)
 	return nil
 }
 
@@ -355,12 +378,21 @@ func sorted(checkpoints map[string]tenure.Checkpoint) []tenure.Checkpoint {
 const importHelp = `Set the checkpoints of a group from a file, or from standard input if FILE is -. The file comes from
 "tenure checkpoint export", or is the output of a command that you want to undo. If you list
 partitions, only those are set. If the file has invalid lines, the command lists them and changes
-nothing.
+nothing. An object may span several lines, as jq prints it.
+
+If the file has several groups, the command imports only GROUP. With --all-groups instead of GROUP,
+it imports one group after the other. If a group is refused, it continues with the rest, and then
+fails.
 
 A line replaces the whole checkpoint, and for a part of a job its result and attempts. Only owner_id
 and last_modified_time differ afterwards, because they describe the import. A line with
 "absent":true deletes the checkpoint. Partitions without a line keep theirs, and are listed. A
-handwritten line that would drop an offset needs --source or --no-offset.
+handwritten line that would drop an offset needs --source or --no-offset. A group without a kind
+gets that of the lines, and a job without a list gets their parts.
+
+After etcd has lost its data, add --lost to import a backup while the fleet runs. The command then
+sets only the partitions that the loss has paused, and those with neither a checkpoint nor an owner.
+It lifts no pause. See docs/runbooks/etcd-lost.md.
 
 If the file is an export of the same group, exactly-once handlers can still detect a restore of
 their Postgres database. Any other import acts like a reset, and needs --ignore-ledger for the
@@ -382,8 +414,9 @@ type importFlags struct {
 
 	source consume.Flags
 
-	names                               string
-	anyGroup, ignoreLedger, allowRewind bool
+	names                                     string
+	anyGroup, ignoreLedger, allowRewind, lost bool
+	allGroups                                 bool
 }
 
 func checkpointImportCommand(a *cli.App) *cobra.Command {
@@ -393,10 +426,19 @@ func checkpointImportCommand(a *cli.App) *cobra.Command {
 		Long: importHelp,
 		Example: "  tenure checkpoint import orders/billing billing.jsonl --dry-run\n" +
 			"  tenure checkpoint import orders/billing billing.jsonl 7 --force\n" +
+			"  tenure checkpoint import --all-groups backup.jsonl --lost\n" +
 			"  tenure checkpoint import ns.servicebus.windows.net/orders/billing \\\n" +
 			"    https://account.blob.core.windows.net/checkpoints --dry-run",
 		PreRunE: rejectEmpty,
 		RunE: func(command *cobra.Command, args []string) error {
+			if f.lost && f.force {
+				return problem.Misuse("--lost takes no partition from its owner", "Omit --force.")
+			}
+
+			if f.allGroups {
+				return importAllGroups(command, a, &f, args[0])
+			}
+
 			return importCheckpoints(command.Context(), a, &f, args)
 		},
 	}
@@ -410,8 +452,11 @@ func checkpointImportCommand(a *cli.App) *cobra.Command {
 	command.Flags().BoolVar(&f.ignoreLedger, "ignore-ledger", false,
 		"accept that checkpoints lose track of what an exactly-once handler has applied")
 	command.Flags().BoolVar(&f.allowRewind, "allow-rewind", false, allowRewindUsage)
+	command.Flags().BoolVar(&f.lost, "lost", false, "only the partitions whose checkpoints etcd has lost")
+	command.Flags().BoolVar(&f.allGroups, "all-groups", false, "import all groups of the file, instead of GROUP")
 
-	return a.Takes(command, cli.GroupArgument(), cli.PathArgument("FILE"), cli.PartitionArgument().Repeated().Optional())
+	a.Takes(command, cli.GroupArgument(), cli.PathArgument("FILE"), cli.PartitionArgument().Repeated().Optional())
+	return a.TakesWith(command, "all-groups", cli.PathArgument("FILE"))
 }
 
 func importCheckpoints(ctx context.Context, a *cli.App, f *importFlags, args []string) error {
@@ -441,6 +486,10 @@ func importCheckpoints(ctx context.Context, a *cli.App, f *importFlags, args []s
 		return err
 	}
 
+	if wanted, err = f.selectGroup(a, wanted, args[0], file); err != nil {
+		return err
+	}
+
 	from := wanted[0].Checkpoint.Group
 	if !f.anyGroup && !cli.SameGroup(args[0], from) {
 		if !isShortFor(args[0], from) {
@@ -463,7 +512,7 @@ func importCheckpoints(ctx context.Context, a *cli.App, f *importFlags, args []s
 	work := func(s *groupScope) error {
 		if len(only) > 0 {
 			targets = lists.Filter(targets, func(t target) bool { return slices.Contains(only, t.Checkpoint.PartitionID) })
-		} else {
+		} else if !f.lost {
 			s.noteNotImported(file, inFile)
 		}
 
@@ -576,12 +625,12 @@ func (s *groupScope) noteNotImported(file string, inFile []string) {
 
 // importAll writes the records of a file or a container. With --source it completes them from the stream first.
 func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) error {
-	snapshot := s.mirror.Snapshot()
+	group := outlineOf(targets)
 
-	// A job consists of the parts in its list, even if its source no longer has them. Only a rename creates the list. In
-	// an existing job, no undo could remove the added parts, and an undo itself would bring removed ones back.
-	isRename := targets[0].Checkpoint.Group != s.group && len(snapshot.Controls.Partitions) == 0
-	listsParts := targets[0].Kind == groups.Job && isRename && !f.dryRun
+	snapshot := s.mirror.Snapshot()
+	if f.lost {
+		targets = s.onlyLost(snapshot, targets)
+	}
 
 	for i, t := range targets {
 		targets[i] = f.importedAs(snapshot, t, areBlobs)
@@ -616,23 +665,26 @@ func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) 
 		r.derive = func(_ *groups.Snapshot, t target) (tenure.Checkpoint, error) { return t.Checkpoint, nil }
 	}
 
-	// Without its kind, a group that was deleted would accept the wrong members until its own have returned.
-	if kind := targets[0].Kind; kind != "" {
-		r.ops = []clientv3.Op{s.store.RestoreKind(s.group, kind)}
+	// A process may return and heal its partitions while the command runs. The write compares only r.since.
+	if f.lost {
+		r.targets = s.onlyLost(r.since, targets)
 	}
 
-	if err := s.rewrite(r); err != nil || !listsParts {
+	// The partitions of a container are an event hub's, which every member lists.
+	if !areBlobs {
+		r.prepare = func(changes plan) error { return s.spareUnlisted(r.since, group, changes) }
+	}
+
+	// Without its kind, a group that was deleted would accept the wrong members until its own have returned.
+	if group.kind != "" {
+		r.ops = []clientv3.Op{s.store.RestoreKind(s.group, group.kind)}
+	}
+
+	if err := s.rewrite(r); err != nil || f.dryRun {
 		return err
 	}
 
-	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
-	defer cancel()
-
-	if err := s.store.AddPartitions(bounded, s.group, idsOf(targets)); err != nil {
-		return fmt.Errorf("the checkpoints are imported, but not the job's list of parts, so repeat the import: %w", err)
-	}
-
-	return nil
+	return s.restoreOutline(r.since, group)
 }
 
 // importedAs returns the records that a line or a blob becomes in a group.
@@ -666,7 +718,8 @@ func (f *importFlags) importedAs(group *groups.Snapshot, t target, isBlob bool) 
 		c.State.Retries = ""
 		next := group.RecordsAfter(c)
 
-		// Renaming a job is no request to retry its failed parts.
+		// Renaming a job is no request to retry its failed parts, or to end their delays.
+		next.Attempts = t.Attempts
 		if t.Finished != nil && t.Finished.Failed {
 			next.Finished = t.Finished
 		}

@@ -26,7 +26,8 @@ import (
 
 const eventHelp = `Skip events, and list and forget a group's skipped events. Members skip events only if you allow it:
 "tenure consume --skip-undecodable" skips events that cannot be decoded, and SkipAfter in a Go
-program skips events whose handler keeps failing. Each skipped event is recorded in etcd.
+program skips events whose handler keeps failing. Each skipped event is recorded in etcd. Of the
+events that a Go program has saved with OnSkip, only the latest 1,000 of each partition stay listed.
 
 The record holds the event's position and error. To print the event itself:
 

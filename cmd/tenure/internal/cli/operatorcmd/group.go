@@ -102,7 +102,8 @@ func (v *view) group([]string) error {
 		if d.Job {
 			page.Linef("%s", d.Progress())
 		} else {
-			page.Linef("%d partitions, %d owned, %d checkpoints", d.Partitions, d.Owned, d.Checkpoints)
+			page.Linef("%d partitions, %d owned, %d checkpoints, lag %s",
+				d.Partitions, d.Owned, d.Checkpoints, d.LagText())
 		}
 
 		if planner := d.PlannerText(page.Names, v.now); planner != "" {
@@ -134,8 +135,9 @@ reserved for an absent member (--grace). An event hub's group must be named in f
 shows what would be deleted.
 
 The command first prints the checkpoints, with the results and attempts of job parts, to standard
-output. "tenure checkpoint import" restores those, and the group's kind. It does not restore the
-other records, such as skipped events, pauses and pins, which the command lists on standard error.`
+output. "tenure checkpoint import" restores those, the group's kind, and a job's list. It does not
+restore the other records, such as skipped events, pauses and pins, which the command lists on
+standard error.`
 
 func groupDeleteCommand(a *cli.App) *cobra.Command {
 	var dryRun bool
@@ -226,9 +228,18 @@ func (s *groupScope) noteUnrestorable(snapshot *groups.Snapshot, foreign []strin
 		return fmt.Errorf("read the group's keys: %w", err)
 	}
 
-	safe := slices.Concat(foreign, []string{s.store.KindKey(s.group)})
-	for _, id := range exportable(snapshot, inspect.PartitionNames(snapshot)) {
+	safe := slices.Clone(foreign)
+	printed := exportable(snapshot, inspect.PartitionNames(snapshot))
+	for _, id := range printed {
 		safe = append(safe, s.store.KeysOfRecords(s.group, id)...)
+	}
+
+	// Each line states the kind, and the lines of a job are its list.
+	if len(printed) > 0 {
+		safe = append(safe, s.store.KindKey(s.group))
+		if snapshot.IsJob() {
+			safe = append(safe, s.store.Session.Keys.Control(s.group, groups.PartitionList))
+		}
 	}
 
 	isSafe := lists.KeyBy(safe, func(key string) string { return key })

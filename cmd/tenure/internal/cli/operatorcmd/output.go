@@ -116,6 +116,9 @@ func (s *groupScope) showChanges(f *outputFlags) error {
 		}
 
 		after := s.mirror.Snapshot()
+		if after.LaterFormat != nil {
+			return after.LaterFormat
+		}
 
 		// JSON has the owner IDs.
 		var names inspect.Names

@@ -23,6 +23,10 @@ backoff, and the delays that it has asked for with RetryAfter.
 A stream's handler restarts, and may repeat the events since its last checkpoint. A consumer's events
 keep their attempts.
 
+A consumer stops after MaxConsecutiveSkips skips in a row, in case its release is broken. If the
+events are to blame, --allow-skips N lets it skip up to N more. Each event still goes to the
+handler, and then to OnSkip. The first success ends the allowance.
+
 A job's part that waits for its next attempt keeps its attempts. A part that has failed permanently
 gets a fresh set. Parts continue from their checkpoints as soon as a member has capacity, or with the
 job's next run.
@@ -31,12 +35,16 @@ job's next run.
 func partitionRetryCommand(a *cli.App) *cobra.Command {
 	f := operatorFlags{until: "their handlers have restarted", doing: "retrying", request: "retry"}
 	command := operatorCommand(a, &f, &cobra.Command{
-		Use:     "retry",
-		Short:   "Retry failing or delayed partitions, or failed parts of a job",
-		Long:    retryHelp,
-		Example: "  tenure partition retry orders/billing 7\n  tenure partition retry invoices/2026-05 eu us",
+		Use:   "retry",
+		Short: "Retry failing or delayed partitions, or failed parts of a job",
+		Long:  retryHelp,
+		Example: "  tenure partition retry orders/billing 7\n" +
+			"  tenure partition retry orders/billing 7 --allow-skips 100\n" +
+			"  tenure partition retry invoices/2026-05 eu us",
 	}, (*operation).retry)
 
+	command.Flags().IntVar(&f.allowSkips, "allow-skips", 0,
+		"let a consumer skip up to this `number` of further events in a row")
 	return a.Takes(command, cli.GroupArgument(), cli.PartitionArgument().Repeated())
 }
 
@@ -51,7 +59,8 @@ func (s *operation) retry(names []string) error {
 	// Only these have records that a retry changes. A handler's backoff is in its owner's memory.
 	withRecords := lists.Filter(ids, func(id string) bool {
 		r := snapshot.RecordsOf(id)
-		return r.Checkpoint.State.Retries != "" || r.Attempts != nil || snapshot.Controls.Finished[id].Failed
+		return s.allowsSkips(snapshot, id) ||
+			r.Checkpoint.State.Retries != "" || r.Attempts != nil || snapshot.Controls.Finished[id].Failed
 	})
 	if err := s.printRecords(snapshot, withRecords); err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
@@ -86,7 +95,7 @@ func (s *operation) retry(names []string) error {
 	}
 
 	for _, id := range retried {
-		s.Notef("partition %s %s", id, result(id))
+		s.Notef("partition %s %s%s", id, result(id), s.describeAllowance(snapshot, id))
 	}
 
 	// That these are healthy is no success: their owners may not have reported a failure or a delay yet.
@@ -100,6 +109,22 @@ func (s *operation) retry(names []string) error {
 		Do: advice.Run("A first failure or a delay can take 15 s, or a checkpoint interval, to show. To see their state:",
 			"tenure partition list", s.group.String()),
 	}
+}
+
+func (s *operation) allowsSkips(since *groups.Snapshot, id string) bool {
+	return s.flags.allowSkips > 0 && edit.IsSkipping(since, id)
+}
+
+// describeAllowance continues the result of a partition with the effect of --allow-skips, if that is set.
+func (s *operation) describeAllowance(since *groups.Snapshot, id string) string {
+	switch {
+	case s.allowsSkips(since, id):
+		return fmt.Sprintf(", and may skip %d more until an event succeeds", s.flags.allowSkips)
+	case s.flags.allowSkips > 0:
+		return ", but --allow-skips has no effect: it has skipped nothing since its last success"
+	}
+
+	return ""
 }
 
 // whyNotRetried is the goal of retry. before is the partition's ownership when the command began.
@@ -151,11 +176,11 @@ func (s *operation) restartFailing(since *groups.Snapshot, ids []string) (failin
 	return failing, nil
 }
 
-// retryEvents ends the delays of a consumer's events, and returns the partitions that had any.
+// retryEvents ends the delays of a consumer's events, and allows skips. It returns the partitions that it changes.
 func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried []string, err error) {
 	var checkpoints []tenure.Checkpoint
 	for _, id := range ids {
-		if c, wasDelayed := edit.Retry(since, edit.NewRequest(id, operator())); wasDelayed {
+		if c, isEdited := edit.Retry(since, edit.NewRequest(id, operator()), s.flags.allowSkips); isEdited {
 			checkpoints = append(checkpoints, c)
 			retried = append(retried, id)
 		}
@@ -166,7 +191,7 @@ func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried [
 		rewriteFlags: rewriteFlags{force: true, noOffset: true}, since: since, targets: targetsOf(since, checkpoints...),
 
 		derive: func(since *groups.Snapshot, t target) (tenure.Checkpoint, error) {
-			c, _ := edit.Retry(since, edit.NewRequest(t.Checkpoint.PartitionID, operator()))
+			c, _ := edit.Retry(since, edit.NewRequest(t.Checkpoint.PartitionID, operator()), s.flags.allowSkips)
 			return c, nil
 		},
 	})

@@ -157,14 +157,14 @@ const linkTo = (address) => (cell, text) => {
 
 const groups = new Table($("#groups"), [
   { title: "Group", text: (g) => g.group, fill: (cell, g) => linkTo("#/" + g.group)(cell, g.group) },
-  { title: "Owned", number: true, by: (g) => g.owned / (g.partitions || 1), text: (g) => (g.job ? "–" : `${g.owned} of ${g.partitions}`) },
-  { title: "Members", number: true, wide: true, by: (g) => g.members + g.clients, text: (g) => count(g.members + g.clients) },
+  { title: "Owned", number: true, by: (g) => g.owned / (g.partitions || 1), text: (g) => (g.job || g.later_format ? "–" : `${g.owned} of ${g.partitions}`) },
+  { title: "Members", number: true, wide: true, by: (g) => g.members + g.clients, text: (g) => (g.later_format ? "–" : count(g.members + g.clients)) },
   { title: "Lag", number: true, by: (g) => g.lag, text: (g) => count(g.lag) },
   { title: "Notes", class: "why state", text: (g) => g.notes, fill: (cell, g) => { // A number stays with its word.
     if (cell.textContent !== g.notes) cell.replaceChildren(...g.notes.split(/(?<=,) /).flatMap((note, i) => [i ? " " : "", make("span", { class: "word" }, note)]));
   } },
 ], "group", (g) => {
-  if (g.stuck || g.expiring || g.failing || g.failed || g.corrupt) return -1;
+  if (g.lost || g.stuck || g.expiring || g.failing || g.failed || g.corrupt || g.later_format) return -1;
   if (!(g.members + g.clients)) return 2; // It is not running, perhaps on purpose.
   return g.needs_attention ? 0 : 1;
 });
@@ -357,6 +357,7 @@ const showSummary = () => {
   if (g.stuck > 0) values.splice(1, 0, ["Stuck", count(g.stuck), true]);
   if (g.expiring > 0) values.splice(1, 0, ["Partitions losing events", count(g.expiring), true]);
   if (limit) values.push(["Stuck-after limit", limit]);
+  if (g.later_format) values.length = 0; // Its counts are unknown, not 0.
   $("#progress").hidden = !g.job;
   for (const bar of $("#progress").children) bar.style.flexGrow = parts[bar.className];
   $("#sums").replaceChildren(...values.map(([title, text, bad]) =>

@@ -214,6 +214,28 @@ func readStart(path string) string {
 	return string(start[:max(n, 0)])
 }
 
+// IgnoresSIGTERM reports whether a process and all its descendants are known to ignore that signal.
+func IgnoresSIGTERM(pid int) (ignores bool) {
+	for thread := range threadsOf(pid) {
+		status, _ := os.ReadFile(thread + "/status") //nolint:gosec // In /proc.
+		_, mask, _ := strings.Cut(string(status), "SigIgn:")
+
+		var ignored uint64
+		if _, err := fmt.Sscanf(mask, "%x", &ignored); err != nil {
+			// It has exited.
+			continue
+		}
+
+		if ignored&(1<<(unix.SIGTERM-1)) == 0 {
+			return false
+		}
+
+		ignores = true
+	}
+
+	return ignores
+}
+
 // threadsOf iterates over the /proc directories of all threads of a process and its descendants. It misses descendants
 // if the kernel does not list children in /proc.
 func threadsOf(pid int) iter.Seq[string] {

@@ -64,3 +64,6 @@ func killWithGuard(int) (release func(), err error) { return func() {}, nil }
 func reapGroup(int) {}
 
 func isBusy(int) bool { return false }
+
+// IgnoresSIGTERM reports whether a process is known to ignore that signal. Only Linux tells.
+func IgnoresSIGTERM(int) bool { return false }

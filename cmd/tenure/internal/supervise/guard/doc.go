@@ -47,6 +47,8 @@ first start order with that deadline.
   - The supervisor is stopped or too busy: the last deadlines apply.
   - The supervisor dies: the guard sends SIGTERM to the workers, because their checkpoints can no longer be stored, and
     SIGKILL at their deadlines. It immediately kills workers that were draining or had already received SIGTERM.
+  - The guard gets SIGTERM or a similar signal: it keeps running, and reports the signal, because the workers have
+    probably got it too ([Process.Signaled]).
   - The guard is killed: the kernel (on Linux) and the supervisor kill all process groups. The supervisor starts another
     guard for the next worker.
   - The guard is suspended (SIGSTOP): the supervisor sends SIGCONT with each message, and on Linux the kernel does so

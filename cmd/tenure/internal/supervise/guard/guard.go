@@ -34,6 +34,7 @@ type Guard struct {
 	link    *link            // to the guard process; nil while there is none
 	workers map[int]*Process // by ID, until the guard process reports their end or dies
 	lastID  int
+	notice  *notice // of the guard process's next signal
 }
 
 // New returns a guard whose process runs the executable at path, which must call [Main]. args start with the
@@ -42,7 +43,7 @@ type Guard struct {
 //
 // If lock is not nil, the guard process keeps it open until the last worker has exited. See identity.Lock.
 func New(path string, args, env []string, lock *os.File) *Guard {
-	return &Guard{path: path, args: args, env: env, lock: lock, workers: make(map[int]*Process)}
+	return &Guard{path: path, args: args, env: env, lock: lock, workers: make(map[int]*Process), notice: newNotice()}
 }
 
 // Start starts a worker. env is added to the guard's environment. files become the worker's descriptors 1 to 4, and the
@@ -65,6 +66,7 @@ func (g *Guard) Start(env []string, files [workerFiles]*os.File, remaining func(
 		link:      g.link,
 		id:        g.lastID,
 		remaining: remaining,
+		notice:    g.notice,
 		started:   make(chan struct{}),
 		done:      make(chan struct{}),
 	}
@@ -206,6 +208,11 @@ func (g *Guard) receiveReports(process *exec.Cmd, l *link) {
 
 // handleReport passes a report on to the worker that it is about.
 func (g *Guard) handleReport(m message) {
+	if m.Type == reportSignaled {
+		g.noteSignal(unix.Signal(m.Number))
+		return
+	}
+
 	g.mu.Lock()
 	p := g.workers[m.Worker]
 	if m.Type == reportEnded {
@@ -218,6 +225,16 @@ func (g *Guard) handleReport(m message) {
 	if p != nil {
 		p.apply(m)
 	}
+}
+
+// noteSignal tells all workers that have been started so far of a signal to the guard process.
+func (g *Guard) noteSignal(signal unix.Signal) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	g.notice.signal = signal
+	close(g.notice.arrived)
+	g.notice = newNotice()
 }
 
 // sendDeadlines periodically sends the deadlines to the guard until ctx is canceled.

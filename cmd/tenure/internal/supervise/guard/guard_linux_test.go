@@ -153,6 +153,7 @@ func TestReport_NoEndBeforeStartingWorkerIsKilled(t *testing.T) {
 	ours, theirs := linkEnds(t)
 	w := &worker{id: 1, phase: phaseStarting}
 	g := &guard{link: newLink(theirs, nil), starter: &starter{busy: true}, workers: map[int]*worker{w.id: w}}
+	g.flushSignals = func() {}
 
 	// The order to kill finds no child between fork and exec. Then the guard has no CPU until killTimeout has passed.
 	g.kill(w)

@@ -26,6 +26,9 @@ const (
 	// Reports from the guard.
 	reportStarted messageType = "started" // Number is the worker's PID
 	reportEnded   messageType = "ended"   // the process group exited; Number is the wait status, or Text the failure
+
+	// A report that is not about a single worker.
+	reportSignaled messageType = "signaled" // the guard has got the signal Number
 )
 
 // message is an order or a report.

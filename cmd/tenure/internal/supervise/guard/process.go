@@ -18,6 +18,7 @@ type Process struct {
 	link      *link
 	id        int                  // names the worker in messages
 	remaining func() time.Duration // see [Guard.Start]
+	notice    *notice
 
 	started chan struct{} // closed after pid is set
 	pid     int
@@ -79,6 +80,13 @@ func (p *Process) ExitCode() int {
 	return status.ExitStatus()
 }
 
+// Signaled returns a channel that is closed when the guard process gets a signal that stops a service, such as SIGTERM.
+// If the guard got it before the worker exited, that happens before [Process.Done] is closed. It can also happen later.
+func (p *Process) Signaled() <-chan struct{} { return p.notice.arrived }
+
+// Signal returns the guard's signal. Call it after [Process.Signaled] is closed.
+func (p *Process) Signal() syscall.Signal { return p.notice.signal }
+
 // Pid returns the worker's PID, or 0 before it has started. The PID may be reused after the worker exits.
 func (p *Process) Pid() int {
 	select {
@@ -91,7 +99,7 @@ func (p *Process) Pid() int {
 
 // apply updates the process from one of the guard's reports.
 func (p *Process) apply(m message) {
-	switch m.Type { //nolint:exhaustive // The others are orders.
+	switch m.Type { //nolint:exhaustive // The others are not about a worker, or are orders.
 	case reportStarted:
 		p.pid = m.Number
 		close(p.started)

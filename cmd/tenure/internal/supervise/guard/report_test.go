@@ -39,6 +39,7 @@ func TestReport_EndDoesNotOvertakeStart(t *testing.T) {
 
 	// Each worker has already exited when the guard learns its PID.
 	g := &guard{link: newLink(theirs, nil), starter: &starter{}, workers: make(map[int]*worker)}
+	g.flushSignals = func() {}
 	for id := range processes {
 		w := &worker{id: id, phase: phaseStarting}
 		g.handleStart(startResult{worker: w, pid: pid})
@@ -67,6 +68,7 @@ func TestReport_HasExitStatusAfterGuardWasStalled(t *testing.T) {
 	ours, theirs := linkEnds(t)
 	w := &worker{id: 1, phase: phaseRunning, pid: pid, release: func() {}}
 	g := &guard{link: newLink(theirs, nil), starter: &starter{}, workers: map[int]*worker{w.id: w}}
+	g.flushSignals = func() {}
 
 	// The guard kills the worker, which exits.
 	g.kill(w)

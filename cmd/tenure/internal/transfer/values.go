@@ -1,0 +1,51 @@
+package transfer
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/tenure-go/tenure/internal/textfile"
+)
+
+// maxLine is the maximum length of a value in bytes. A record is at most 256 KiB, and JSON escaping expands a byte to
+// at most six.
+const maxLine = 2 << 20
+
+// valueReader reads the JSON values of a file. A value can span several lines, as after an edit with jq.
+type valueReader struct {
+	decoder *jsontext.Decoder
+	input   *io.LimitedReader // ends if one value is too long
+
+	unread bytes.Buffer // what the decoder has taken from input, after the last value
+	line   int          // at the start of unread
+}
+
+func newValueReader(r io.Reader) *valueReader {
+	v := &valueReader{input: &io.LimitedReader{R: textfile.Decode(r)}, line: 1}
+	v.decoder = jsontext.NewDecoder(io.TeeReader(v.input, &v.unread))
+
+	return v
+}
+
+// next returns the next value, or [io.EOF]. line is where the value begins, even if it is invalid.
+func (v *valueReader) next() (value []byte, line int, err error) {
+	v.input.N = maxLine
+	start := v.decoder.InputOffset()
+
+	if v.decoder.PeekKind() == '[' {
+		err = errors.New("it is a JSON array; to get its objects, use jq '.[]'")
+	} else if value, err = v.decoder.ReadValue(); err != nil && v.input.N == 0 {
+		err = fmt.Errorf("it is longer than %d MiB", maxLine>>20)
+	}
+
+	text := v.unread.Bytes()
+	space := text[:len(text)-len(bytes.TrimLeft(text, " \t\r\n"))]
+	line = v.line + bytes.Count(space, []byte("\n"))
+
+	v.line += bytes.Count(v.unread.Next(int(v.decoder.InputOffset()-start)), []byte("\n"))
+	return value, line, err
+}

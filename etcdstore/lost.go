@@ -1,0 +1,155 @@
+package etcdstore
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/heal"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
+	"github.com/tenure-go/tenure/internal/session"
+)
+
+// This file gives package heal what a store knows, in case etcd loses its data.
+
+// lastCheckpoints returns the partitions whose records the store believes to be its own.
+func (s *Store) lastCheckpoints() []heal.Owned {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	var all []heal.Owned
+	for _, known := range s.entries {
+		// A relinquished or taken partition has probably advanced under another owner.
+		if c := known.claim; c != nil && c.record.OwnerID != "" && !known.isTaken() {
+			all = append(all, heal.Owned{
+				Group: c.record.Group, PartitionID: c.record.PartitionID, Fence: known.revision,
+				Checkpoint: c.last, Revision: c.expected,
+			})
+		}
+	}
+
+	slices.SortFunc(all, func(a, b heal.Owned) int { return cmp.Compare(a.PartitionID, b.PartitionID) })
+
+	return all
+}
+
+// logPositionsIfStranded logs the store's checkpoints if only a cluster responds that its client does not follow. The
+// operator may have to restart the process, which is the only one that has them. Call it when a term has ended. It
+// returns once there is another.
+func (s *Store) logPositionsIfStranded() {
+	client, canTell := s.session.Client.Lease.(etcdrpc.Pinned)
+
+	for canTell && s.session.Keeper.Err() != nil {
+		if client.IsStranded() {
+			heal.LogPositions(s.session.Log, s.lastCheckpoints())
+			return
+		}
+
+		if retry.Sleep(s.session.Context(), time.Second) != nil {
+			return
+		}
+	}
+}
+
+// logPositionsIfCutOff logs the checkpoints of a store that closes without a lease.
+func (s *Store) logPositionsIfCutOff() {
+	if keeper := s.session.Keeper; keeper != nil && keeper.Err() != nil {
+		s.logFinalPositions()
+	}
+}
+
+// logFinalPositions logs the checkpoints of a store that closes without etcd, once. If etcd returns empty, no process
+// can put them back.
+func (s *Store) logFinalPositions() {
+	s.finalPositions.Do(func() { heal.LogPositions(s.session.Log, s.lastCheckpoints()) })
+}
+
+// groupMemory is what listings have shown about a whole group.
+type groupMemory struct {
+	owned          map[string]bool // the partitions that have had an owner or a pause; nil before the first listing
+	hasCheckpoints bool
+}
+
+// readsToRemember returns the operations that a listing needs for [CheckpointStore.remember]. Once the group is known
+// to have checkpoints, there are none.
+//
+// A Processor without partitions never lists the checkpoints, but may be the first to return after a loss. And a
+// partition that an earlier loss has left paused has no other record, but must stay paused after the next one.
+func (cs *CheckpointStore) readsToRemember(group tenure.Group) []clientv3.Op {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+
+	if g := cs.groups[group]; g != nil && g.memory.hasCheckpoints {
+		return nil
+	}
+
+	return []clientv3.Op{
+		cs.session.Keys.AnyCheckpoint(group),
+		clientv3.OpGet(cs.pausePrefix(group), clientv3.WithPrefix(), clientv3.WithKeysOnly()),
+	}
+}
+
+func (cs *CheckpointStore) pausePrefix(group tenure.Group) string {
+	return cs.session.Keys.Control(group, record.ControlPause) + "/"
+}
+
+// remember adds a listing to the memory of a group. found has the responses to [CheckpointStore.readsToRemember].
+func (cs *CheckpointStore) remember(group tenure.Group, listed []tenure.Ownership, found []*pb.ResponseOp) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+
+	memory := &cs.group(group).memory
+	if memory.owned == nil {
+		memory.owned = make(map[string]bool)
+		cs.session.Remember(group, func() session.Memory { return cs.recall(group) })
+	}
+
+	for _, o := range listed {
+		memory.owned[o.PartitionID] = true
+	}
+
+	if len(found) == 0 {
+		return
+	}
+
+	memory.hasCheckpoints = memory.hasCheckpoints || len(found[0].GetResponseRange().GetKvs()) > 0
+
+	for _, pause := range found[1].GetResponseRange().GetKvs() {
+		if id, err := record.UnescapeSegment(string(pause.Key[len(cs.pausePrefix(group)):])); err == nil {
+			memory.owned[id] = true
+		}
+	}
+}
+
+// recall returns what the store knows about a group whose records etcd has lost.
+func (cs *CheckpointStore) recall(group tenure.Group) session.Memory {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+
+	// The mark was one of those records.
+	g := cs.group(group)
+	g.isMarked = false
+
+	return session.Memory{
+		Partitions:     slices.AppendSeq(slices.Collect(maps.Keys(g.memory.owned)), maps.Keys(g.readers)),
+		HasCheckpoints: g.memory.hasCheckpoints,
+	}
+}
+
+// pauseKeyFor returns the key of the pause that a claim must compare, or "". Only members obey an operator's pause. But
+// no owner may gain a partition whose checkpoint etcd has lost, because it would start over.
+func (s *Store) pauseKeyFor(wanted tenure.Ownership, plan claimPlan, obeysOperators bool) string {
+	gains := wanted.OwnerID != "" && plan.continues == nil
+	if !obeysOperators && !gains {
+		return ""
+	}
+
+	return s.session.Keys.Control(wanted.Group, record.ControlPause, wanted.PartitionID)
+}

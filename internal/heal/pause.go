@@ -1,0 +1,190 @@
+package heal
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/txn"
+)
+
+// settledAfter is how long a group must have run on the new etcd until a returning process no longer pauses it.
+//
+// A process that has started during the outage remembers nothing, and may reach etcd a moment before the others. They
+// must stop it. But if the whole fleet was replaced, and one straggler returns minutes later, no other process would
+// ever lift its pauses.
+const settledAfter = time.Minute
+
+// runbook tells an operator what to do after a loss.
+const runbook = "docs/runbooks/etcd-lost.md"
+
+// pause is the first step. If another process has taken it, pause only adds the operators' pauses that it has missed.
+func (g *group) pause(ctx context.Context, memory session.Memory, lostRevision int64) error {
+	for g.needsPause(memory) {
+		if err := g.pauseAll(ctx, memory, lostRevision); err != nil {
+			return err
+		}
+	}
+
+	return g.correctPauses(ctx, memory.Pauses)
+}
+
+// needsPause reports whether the first step is still to be taken.
+//
+// The first process with proof may have been cut off since before the group's first checkpoint. If its mark were final,
+// no process would pause the partitions of a dead owner.
+func (g *group) needsPause(memory session.Memory) bool {
+	if g.mark == nil {
+		return true
+	}
+
+	// Even a corrupt mark counts.
+	loss, _ := record.Decode[record.Loss](g.mark.Value)
+
+	return loss.Provisional && g.hasCheckpoints(memory)
+}
+
+// hasCheckpoints reports whether the process knows that the group had a position to lose.
+func (g *group) hasCheckpoints(memory session.Memory) bool {
+	return memory.HasCheckpoints || slices.ContainsFunc(g.owned, func(o Owned) bool { return o.Checkpoint != nil })
+}
+
+// pauseAll pauses the partitions, and then marks the group. Several processes may do that concurrently, so
+// it reads the mark that has won.
+func (g *group) pauseAll(ctx context.Context, memory session.Memory, lostRevision int64) error {
+	keys := g.session.Keys
+	found, err := g.session.Txn.Commit(ctx, nil, []clientv3.Op{
+		clientv3.OpGet(keys.Key(g.name, record.KindOwnership, ""), clientv3.WithPrefix()),
+		clientv3.OpGet(keys.Key(g.name, record.KindCheckpoint, ""), clientv3.WithPrefix()),
+	}, nil)
+	if err != nil {
+		return err
+	}
+
+	var pauses map[string]string
+	if !isSettled(found.Responses[0].GetResponseRange().GetKvs(), found.Responses[1].GetResponseRange().GetKvs()) {
+		pauses = g.wantedPauses(memory)
+	}
+
+	// Once the group is marked, owners lift pauses. A slower process must not set those again.
+	markKey := g.control(record.ControlLost)
+	isUnmarked := txn.Unchanged(markKey, g.mark.GetModRevision())
+
+	writes := make([]txn.Cond, 0, len(pauses))
+	for _, id := range slices.Sorted(maps.Keys(pauses)) {
+		key := g.control(record.ControlPause, id)
+		writes = append(writes, txn.Cond{
+			If:   []clientv3.Cmp{isUnmarked, txn.Unchanged(key, 0)},
+			Then: []clientv3.Op{clientv3.OpPut(key, pauses[id])},
+		})
+	}
+
+	if _, err := g.session.CommitEach(ctx, "pauses", writes); err != nil {
+		return err
+	}
+
+	loss := record.Loss{Revision: lostRevision, Provisional: !g.hasCheckpoints(memory), NoticedAt: time.Now()}
+	readMark := clientv3.OpGet(markKey)
+	mark := []clientv3.Op{clientv3.OpPut(markKey, string(record.Encode(loss)))}
+
+	// Members that join later read the pauses only if this record exists.
+	if len(memory.Pauses) > 0 {
+		mark = append(mark, clientv3.OpPut(g.control(record.ControlChanges), "{}"))
+	}
+
+	marked, err := g.session.Txn.Commit(ctx, []clientv3.Cmp{isUnmarked}, append(mark, readMark),
+		[]clientv3.Op{readMark})
+	if err != nil {
+		return err
+	}
+
+	g.mark = marked.Record(len(marked.Responses) - 1)
+
+	if marked.Succeeded && len(pauses) > len(memory.Pauses) {
+		g.session.Log.Error("group paused until its owners have put their checkpoints back",
+			zap.Stringer("group", g.name), zap.Int("partitions", len(pauses)),
+			zap.String("remedy", "do not restart the fleet; if partitions stay paused, see "+runbook))
+	}
+
+	return nil
+}
+
+// wantedPauses returns the value of each partition's pause. That includes the partitions that have a checkpoint in
+// the new etcd, because a new process may have started them in the wrong place.
+func (g *group) wantedPauses(memory session.Memory) map[string]string {
+	pauses := make(map[string]string)
+
+	if g.hasCheckpoints(memory) {
+		pause := record.EncodeLossPause()
+		for _, id := range memory.Partitions {
+			pauses[id] = pause
+		}
+
+		for _, o := range g.owned {
+			pauses[o.PartitionID] = pause
+		}
+	}
+
+	maps.Copy(pauses, memory.Pauses)
+
+	return pauses
+}
+
+// isSettled reports whether a group's records show that it has been in the new etcd for a while. That is also true of a
+// snapshot that was restored without raising the revision, whose checkpoints are merely old.
+//
+// etcd has no clock that we could read, so this compares ours with that of another process. If that is behind, its
+// group continues as if the whole fleet had been replaced. If it is ahead, its group is paused.
+func isSettled(ownerships, checkpoints []*mvccpb.KeyValue) bool {
+	// The time of a corrupt record is zero.
+	isOld := func(t time.Time) bool { return !t.IsZero() && time.Since(t) > settledAfter }
+
+	isOldOwnership := func(kv *mvccpb.KeyValue) bool {
+		o, _, _ := record.DecodeOwnership(kv.Value)
+		return isOld(o.Since)
+	}
+
+	isOldCheckpoint := func(kv *mvccpb.KeyValue) bool {
+		c, _, _ := record.DecodeCheckpoint(kv.Value)
+		return isOld(c.LastModifiedTime)
+	}
+
+	return slices.ContainsFunc(ownerships, isOldOwnership) || slices.ContainsFunc(checkpoints, isOldCheckpoint)
+}
+
+// correctPauses replaces the pauses of the loss by those that operators had set before it. The first process may not
+// have known them, and they must outlast "tenure partition resume --lost".
+func (g *group) correctPauses(ctx context.Context, remembered map[string]string) error {
+	ids := slices.Sorted(maps.Keys(remembered))
+
+	reads := make([]txn.Cond, len(ids))
+	for i, id := range ids {
+		reads[i].Then = []clientv3.Op{clientv3.OpGet(g.control(record.ControlPause, id))}
+	}
+
+	found, err := g.session.CommitEach(ctx, "reads of pauses", reads)
+	if err != nil {
+		return err
+	}
+
+	var writes []txn.Cond
+	for i, id := range ids {
+		if pause := found[i].Record(0); record.IsLossPause(pause.GetValue()) {
+			writes = append(writes, txn.Cond{
+				If:   []clientv3.Cmp{txn.Unchanged(string(pause.Key), pause.ModRevision)},
+				Then: []clientv3.Op{clientv3.OpPut(string(pause.Key), remembered[id])},
+			})
+		}
+	}
+
+	_, err = g.session.CommitEach(ctx, "pauses", writes)
+
+	return err
+}

@@ -1,0 +1,153 @@
+package heal
+
+import (
+	"bytes"
+	"context"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/txn"
+)
+
+// partition is a partition that the process has owned, with the records that etcd has now. Either may be nil.
+type partition struct {
+	Owned
+
+	pause, stored *mvccpb.KeyValue
+}
+
+// putBack is the second step. It reports whether it has written anything.
+func (g *group) putBack(ctx context.Context, isProven bool) (bool, error) {
+	healed := 0
+
+	var superseded []Owned
+
+	// If another client changes a partition's records between the read and the write, decide again.
+	for pending := g.owned; len(pending) > 0; {
+		partitions, err := g.read(ctx, pending)
+		if err != nil {
+			return false, err
+		}
+
+		var writes []txn.Cond
+		var written []Owned
+
+		for _, p := range partitions {
+			switch {
+			case g.vouchesFor(p, isProven):
+				writes = append(writes, g.transaction(p))
+				written = append(written, p.Owned)
+			case isProven && !bytes.Equal(p.stored.GetValue(), p.Checkpoint):
+				superseded = append(superseded, p.Owned)
+			}
+		}
+
+		results, err := g.session.CommitEach(ctx, "checkpoints", writes)
+		if err != nil {
+			return false, err
+		}
+
+		pending = nil
+		for i, result := range results {
+			if result.Succeeded {
+				healed++
+			} else {
+				pending = append(pending, written[i])
+			}
+		}
+	}
+
+	if healed > 0 {
+		g.session.Log.Warn("checkpoints put back after etcd has lost data", zap.Stringer("group", g.name),
+			zap.Int("partitions", healed))
+	}
+
+	// The group has continued without this process. Only an operator can tell which position is the better one.
+	LogPositions(g.session.Log, superseded)
+
+	return healed > 0, nil
+}
+
+// read returns the partitions with their current records.
+func (g *group) read(ctx context.Context, owned []Owned) ([]partition, error) {
+	reads := make([]txn.Cond, len(owned))
+	for i, o := range owned {
+		reads[i].Then = []clientv3.Op{
+			clientv3.OpGet(g.control(record.ControlPause, o.PartitionID)),
+			clientv3.OpGet(g.checkpointKey(o)),
+		}
+	}
+
+	results, err := g.session.CommitEach(ctx, "reads of checkpoints", reads)
+	if err != nil {
+		return nil, err
+	}
+
+	partitions := make([]partition, len(owned))
+	for i, result := range results {
+		partitions[i] = partition{Owned: owned[i], pause: result.Record(0), stored: result.Record(1)}
+	}
+
+	return partitions, nil
+}
+
+// vouchesFor reports whether a partition should get the process's checkpoint back, or none if the process had none.
+func (g *group) vouchesFor(p partition, isProven bool) bool {
+	// A checkpoint that we could not read may be incomplete, and one of a later version must stay.
+	if _, _, err := record.DecodeCheckpoint(p.Checkpoint); p.Checkpoint != nil && err != nil {
+		return false
+	}
+
+	if record.RefuseLater(p.stored) != nil {
+		return false
+	}
+
+	isPaused := record.IsLossPause(p.pause.GetValue())
+
+	// The process that has paused the group may not have known this partition, or an operator's pause has
+	// replaced its own.
+	if isProven {
+		return isPaused || (p.stored == nil && p.Checkpoint != nil)
+	}
+
+	// Suppose that this process was the first on the empty etcd, started the partition in the wrong place, and has now
+	// lost its lease in an ordinary way. Its checkpoint is then still in etcd, and must not lift the pause.
+	isStillStored := p.stored.GetModRevision() == p.Revision || g.session.IsOwn(record.WriteID(p.stored))
+
+	return isPaused && p.Checkpoint != nil && !isStillStored
+}
+
+// transaction returns the transaction that puts a partition's checkpoint back, and lifts the pause of the loss.
+//
+// It leaves the ownership alone. If a new process has claimed the partition, its next checkpoint conflicts with this
+// one, and it restarts here.
+func (g *group) transaction(p partition) txn.Cond {
+	pauseKey := g.control(record.ControlPause, p.PartitionID)
+	write := txn.Cond{If: []clientv3.Cmp{txn.Unchanged(pauseKey, p.pause.GetModRevision())}}
+
+	if record.IsLossPause(p.pause.GetValue()) {
+		write.Then = append(write.Then, clientv3.OpDelete(pauseKey))
+	} else {
+		write.If = append(write.If, txn.Unchanged(g.checkpointKey(p.Owned), 0))
+	}
+
+	if p.Checkpoint == nil {
+		return write
+	}
+
+	write.Then = append(write.Then, clientv3.OpPut(g.checkpointKey(p.Owned), string(p.Checkpoint)))
+
+	// vouchesFor has decoded it.
+	if c, _, _ := record.DecodeCheckpoint(p.Checkpoint); c.State.Finished {
+		write.Then = append(write.Then, clientv3.OpPut(g.control(record.ControlFinished, p.PartitionID), "{}"))
+	}
+
+	return write
+}
+
+func (g *group) checkpointKey(o Owned) string {
+	return g.session.Keys.Key(g.name, record.KindCheckpoint, o.PartitionID)
+}
