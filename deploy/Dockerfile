@@ -28,7 +28,7 @@ COPY $TARGETPLATFORM/tenure /tenure
 
 FROM ${BINARY} AS binary
 
-FROM gcr.io/distroless/static-debian12:nonroot@sha256:afa5c872c891853ca7fcf1f12c3edb23f7eeef36189728842dd51042ff57f7ab
+FROM gcr.io/distroless/static-debian13:nonroot
 COPY --from=binary /tenure /usr/local/bin/tenure
 USER 65532:65532
 EXPOSE 9090

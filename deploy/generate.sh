@@ -6,14 +6,21 @@ set -euo pipefail
 deploy=$(dirname "$0")
 out=${1:-$deploy/kubernetes}
 
+# objects RELEASE TEMPLATE [HELM FLAGS...] prints the objects of a template.
+objects() {
+	local release=$1 template=$2
+	shift 2
+	"${HELM:-helm}" template "$release" "$deploy/chart" --namespace default \
+		--values "$deploy/kubernetes/values/$release.yaml" --show-only "templates/$template" "$@" |
+		sed '1d; /^# Source: /d; /app.kubernetes.io\/managed-by: /d; /helm.sh\/chart: /d; s/ *$//; /^$/d'
+}
+
 # render FILE RELEASE TEMPLATE [HELM FLAGS...] reads the file's header from standard input.
 render() {
-	local file=$1 release=$2 template=$3 header objects
-	shift 3
+	local file=$1 release=$2 header objects
+	shift
 	header=$(sed 's/^/# /; s/ *$//')
-	objects=$("${HELM:-helm}" template "$release" "$deploy/chart" --namespace default \
-		--values "$deploy/kubernetes/values/$release.yaml" --show-only "templates/$template" "$@" |
-		sed '1d; /^# Source: /d; /app.kubernetes.io\/managed-by: /d; /helm.sh\/chart: /d; /^$/d')
+	objects=$(objects "$@")
 	printf '# Generated from the chart and values/%s.yaml by "make manifests". Edit a copy, not this file.\n#\n%s\n%s\n' \
 		"$release" "$header" "$objects" >"$out/$file"
 }
@@ -35,7 +42,21 @@ Shows all groups of an etcd on a web page, to Prometheus and to KEDA. Each key o
 connection string of an event hub or a namespace, with the Listen permission.
 
   kubectl port-forward service/tenure-monitor 9090    # and open http://localhost:9090
+
+Without access.yaml, every pod in the cluster can read the page, with the names of partitions and operators' reasons.
 END
+
+render access.yaml tenure networkpolicies.yaml <<'END'
+Lets only Prometheus and KEDA connect to the pods of deployment.yaml, monitor.yaml and statefulset.yaml. Without it, every
+pod in the cluster can read the names of groups and partitions, such as tenants, and the reasons that operators give.
+
+All other clients are cut off without an error. So first replace the namespaces "monitoring" and "keda" with yours, and
+add your ingress controller. The policies for statefulset.yaml come from values/workers.yaml.
+END
+{
+	echo ---
+	objects workers networkpolicies.yaml
+} >>"$out/access.yaml"
 
 render scaledobject.yaml tenure scaledobject.yaml --set autoscaling.enabled=true <<'END'
 KEDA scales the fleet of deployment.yaml by its lag, which it gets from the monitor. Replace "default" in the URL with

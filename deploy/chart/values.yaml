@@ -1,5 +1,5 @@
 # The values that most installations change come first. `helm template` shows the resulting manifests. Unknown keys are
-# rejected.
+# rejected. networkPolicy.enabled has no default.
 
 image:
   repository: registry.example.com/tenure
@@ -52,7 +52,8 @@ fleet:
   # To run an unmodified Event Hubs consumer behind the Blob gateway (docs/blob-gateway.md), likewise:
   #   args: [serve]
   #   program: [java, -jar, /app/billing.jar]
-  # For a new group, add --start=latest or --start=earliest. It overrides the program's own start, so give the same one.
+  # A new group also needs --start, or the pods exit with status 2. --start=earliest and --start=latest override the
+  # program's own start, so give the same one. --start=program is for a program with a fixed start or without checkpoints.
   # For a Go program, set image and command, and its own arguments or []: see docs/go/deploy.md. The chart adds no arguments.
   # It passes its settings in TENURE_* variables, and expects /healthz, /readyz and /metrics on port 9090.
   args:
@@ -108,7 +109,8 @@ fleet:
     name: ""
     annotations: {}
 
-# Scales the fleet by its lag. This requires KEDA in the cluster, and the monitor.
+# Scales the fleet by its lag. This requires the monitor, and KEDA 2.19 or later. With 2.17 or 2.18, set minReplicas
+# to 1 or more, because their fallback does not start a fleet that has no pods.
 autoscaling:
   enabled: false
   # The full name of the group: NAMESPACE/HUB/GROUP.
@@ -190,7 +192,10 @@ monitor:
 # port, so each of these clients can read all three. If all lists are empty, only port-forward and kubelet probes can
 # connect. For egress, see deploy/README.md#your-cluster.
 networkPolicy:
-  enabled: false
+  # Required for a release with a fleet or a monitor. With false, every pod in the cluster can read the names of groups
+  # and partitions, such as tenants, and the reasons that operators give. With true, all clients that are not listed
+  # below are cut off, such as a Prometheus or KEDA in another namespace.
+  enabled: null
   # Clients of the monitor's page, for example the ingress controller.
   page: []
   # Clients of the metrics of both the monitor and the fleet.
@@ -206,6 +211,8 @@ networkPolicy:
 serviceMonitor:
   enabled: false
   interval: 15s
+  # It must not exceed the interval, so raise both for a monitor of many partitions. Defaults to that of Prometheus.
+  scrapeTimeout: ""
   labels: {}
 # How long a partition with work may make no progress before a critical alert fires. A Loop's ackWait comes on top. It
 # applies to this release's monitor and alerts, for groups without their own limit (tenure group stuck-after).
@@ -226,3 +233,6 @@ dashboard:
 
 # Additional manifests for the release. They can contain templates.
 extraObjects: []
+
+# For a parent chart whose dependency on this chart has "condition: tenure.enabled".
+enabled: true

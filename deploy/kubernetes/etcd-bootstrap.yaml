@@ -2,8 +2,8 @@
 # ready. Nodes that have data do not need it.
 #
 # While it exists, two pods that lose their volumes during an outage of the third form a new, empty etcd. That etcd has
-# the same cluster ID, so no client can refuse it, and every group starts over. Without it, such pods exit, until you
-# follow docs/runbooks/etcd-node-lost.md or docs/runbooks/etcd-quorum-lost.md.
+# the same cluster ID, so no client can refuse it, and only running fleets put their checkpoints back. Without it, such
+# pods exit, until you follow docs/runbooks/etcd-node-lost.md or docs/runbooks/etcd-quorum-lost.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -4,6 +4,8 @@
 # connection string of an event hub or a namespace, with the Listen permission.
 #
 #   kubectl port-forward service/tenure-monitor 9090    # and open http://localhost:9090
+#
+# Without access.yaml, every pod in the cluster can read the page, with the names of partitions and operators' reasons.
 apiVersion: v1
 kind: Service
 metadata:

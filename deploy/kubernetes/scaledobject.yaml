@@ -28,9 +28,11 @@ spec:
     replicas: 1
   triggers:
     - type: metrics-api
+      # This is the default, but KEDA 2.17.0 rejects a fallback without it.
+      metricType: AverageValue
       metadata:
         url: http://tenure-monitor.default.svc:9090/replicas?group=shop.servicebus.windows.net%2Forders%2Fprinter&lagPerReplica=1000
         valueLocation: replicas
         targetValue: "1"
-        # The monitor waits for the event hub.
+        # The monitor waits for the event hub. KEDA before 2.20 uses its global timeout instead.
         timeout: 20s

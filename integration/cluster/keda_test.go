@@ -132,7 +132,7 @@ func silenceMonitor(c *cluster) (requirePods func(*cluster)) {
 
 	const cooldown = 150 * time.Second // The fallback begins after four failures, each of which takes up to 40 s.
 	c.sh("kubectl create deployment silent-fleet --image=cluster.local/pause:1 --replicas=2 -n kube-public")
-	c.sh(fmt.Sprintf("helm template silent deploy/chart -s templates/scaledobject.yaml "+
+	c.sh(fmt.Sprintf("helm template silent deploy/chart -s templates/scaledobject.yaml --set networkPolicy.enabled=false "+
 		"--set autoscaling.enabled=true,autoscaling.pollingInterval=5,autoscaling.cooldownPeriod=%.0f | "+
 		"sed 's,http://[^/]*,%s,' | kubectl create -n kube-public -f -", cooldown.Seconds(), monitor.URL))
 	c.sh("kubectl wait --for=condition=Active scaledobject/silent-fleet --timeout=2m -n kube-public")

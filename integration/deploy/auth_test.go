@@ -32,7 +32,7 @@ type secureEtcd struct {
 	folder    string // with the authority's certificate, and each client's under its name
 }
 
-func startSecureEtcd(t *testing.T) *secureEtcd {
+func startSecureEtcd(t *testing.T, options ...etcdtest.Option) *secureEtcd {
 	t.Helper()
 	folder := certify(t)
 	file := func(name string) string { return filepath.Join(folder, name) }
@@ -42,6 +42,10 @@ func startSecureEtcd(t *testing.T) *secureEtcd {
 		secure.ClientCertAuth, secure.TrustedCAFile = true, file("ca.crt")
 		for i := range cfg.ListenClientUrls {
 			cfg.ListenClientUrls[i].Scheme = "https"
+		}
+
+		for _, option := range options {
+			option(cfg)
 		}
 	})
 	c := &secureEtcd{t, strings.Join(etcd.Endpoints(), ","), folder}

@@ -60,15 +60,28 @@ func helm(t *testing.T, args ...string) string {
 	return string(out)
 }
 
+// refusal returns the error with which the chart rejects some settings.
+func refusal(t *testing.T, settings ...string) string {
+	t.Helper()
+	program, err := installHelm()
+	require.NoError(t, err)
+
+	args := append([]string{"template", "shop", "../../deploy/chart"}, settings...)
+	out, err := testkit.Command(program, args...).CombinedOutput()
+	require.Error(t, err, settings)
+
+	return string(out)
+}
+
 // The default TTL depends on etcd, so the chart must not override it with its own default.
 func TestChart_PassesTTLOnlyIfSet(t *testing.T) {
 	const name = "TENURE_TTL"
-	require.NotContains(t, helm(t, "template", "../../deploy/chart"), name)
-	require.Contains(t, helm(t, "template", "../../deploy/chart", "--set=fleet.ttlSeconds=15"), name)
+	require.NotContains(t, helm(t, "template", "../../deploy/chart", withoutPolicy), name)
+	require.Contains(t, helm(t, "template", "../../deploy/chart", withoutPolicy, "--set=fleet.ttlSeconds=15"), name)
 }
 
 func TestChart_PassesLint(t *testing.T) {
-	t.Log(helm(t, "lint", "--strict", "../../deploy/chart"))
+	t.Log(helm(t, "lint", "--strict", "../../deploy/chart", withoutPolicy))
 }
 
 // The schema of the chart's values lists exactly the keys in values.yaml, and rejects all others.
@@ -97,15 +110,11 @@ func TestChart_RejectsUnknownValues(t *testing.T) {
 	}
 	compare("", known, values)
 
-	program, err := installHelm()
-	require.NoError(t, err)
 	for wrong, message := range map[string]string{
 		"fleet.replica=7": "'replica'", "fleet.replicas=many": "'/fleet/replicas'", "monitr.enabled=true": "'monitr'",
 		"autoscaling.group=printer": "'/autoscaling/group'",
 	} {
-		out, err := testkit.Command(program, "template", "shop", "../../deploy/chart", "--set", wrong).CombinedOutput()
-		require.Error(t, err, wrong)
-		require.Contains(t, string(out), message)
+		require.Contains(t, refusal(t, withoutPolicy, "--set="+wrong), message)
 	}
 }
 
@@ -169,17 +178,13 @@ func TestChart_PassesRequiredEtcdCredentials(t *testing.T) {
 
 // The monitor never gets the fleet's credentials, which allow writes. The chart requires separate ones.
 func TestChart_RequiresSeparateMonitorCredentials(t *testing.T) {
-	program, err := installHelm()
-	require.NoError(t, err)
 	for _, c := range []struct{ fleet, monitor, volume, want string }{
 		{"etcd.clientCertificate=true", "monitor.etcd.tlsSecret=monitor-tls",
 			"etcd-tls", "tenure-etcd-tls monitor-tls"},
 		{"etcd.user=fleet,etcd.passwordSecret=login",
 			"monitor.etcd.user=monitor,monitor.etcd.passwordSecret=monitor-login", "etcd-login", "login monitor-login"},
 	} {
-		out, err := testkit.Command(program, "template", "shop", "../../deploy/chart", "--set", c.fleet).CombinedOutput()
-		require.Error(t, err, c.fleet)
-		require.Contains(t, string(out), "monitor.etcd needs")
+		require.Contains(t, refusal(t, withoutPolicy, "--set="+c.fleet), "monitor.etcd needs")
 		chart(t, "--set="+c.fleet, "--set=monitor.enabled=false")
 		chart(t, "--set="+c.fleet, "--set=fleet.enabled=false") // The credentials are the monitor's.
 
@@ -198,9 +203,6 @@ func TestChart_RequiresSeparateMonitorCredentials(t *testing.T) {
 }
 
 func TestChart_RejectsValuesThatExposeCredentials(t *testing.T) {
-	program, err := installHelm()
-	require.NoError(t, err)
-
 	const (
 		password    = "etcd.user=fleet,etcd.passwordSecret=login,monitor.etcd.user=monitor" //nolint:gosec // It has none.
 		certificate = "etcd.clientCertificate=true"
@@ -220,9 +222,7 @@ func TestChart_RejectsValuesThatExposeCredentials(t *testing.T) {
 		{"etcd.endpoints={http://etcd:2379}", "http://etcd:2379 is not encrypted"},
 		{"monitor.etcd.endpoints={http://etcd:2379}", "http://etcd:2379 is not encrypted"},
 	} {
-		out, err := testkit.Command(program, "template", "shop", "../../deploy/chart", "--set", c.settings).CombinedOutput()
-		require.Error(t, err, c.settings)
-		require.Contains(t, string(out), c.want, c.settings)
+		require.Contains(t, refusal(t, withoutPolicy, "--set="+c.settings), c.want, c.settings)
 	}
 
 	// An etcd without TLS is still possible.
@@ -321,24 +321,78 @@ func TestChart_RunsMonitor(t *testing.T) {
 	require.Fail(t, "the chart has no monitor")
 }
 
-// SECURITY.md warns of this.
-func TestChart_HasNoNetworkPolicyByDefault(t *testing.T) {
-	for _, o := range chart(t) {
+func TestChart_AsksWhoCanConnect(t *testing.T) {
+	// The error says what each value exposes or cuts off.
+	message := refusal(t)
+	for _, want := range []string{"networkPolicy.enabled", "every pod", "reasons", "cut off", "Prometheus", "KEDA"} {
+		require.Contains(t, message, want)
+	}
+
+	// A fleet's metrics name its partitions. The error mentions only what the release has.
+	message = refusal(t, "--set=monitor.enabled=false,fleet.port=8080")
+	require.Contains(t, message, "networkPolicy.app")
+	require.NotContains(t, message, "reasons")
+
+	// A release without pods exposes nothing.
+	helm(t, "template", "../../deploy/chart", "--set=fleet.enabled=false,monitor.enabled=false,prometheusRule.enabled=true")
+}
+
+// Only the gateway can tell whether its group is new, and needs --start.
+func TestChart_AcceptsGatewayWithoutStart(t *testing.T) {
+	c := fleetOf(t, "--set=fleet.args={serve},fleet.program={java}")
+	require.Equal(t, []string{"serve", "--", "java"}, c.Args)
+}
+
+func TestChart_HasNoNetworkPolicyIfDisabled(t *testing.T) {
+	for _, o := range chart(t, "--set=networkPolicy.enabled=false") {
 		require.NotEqual(t, "NetworkPolicy", o.Kind)
 	}
 }
 
 func TestChart_SetsLimitOfMonitorAndAlerts(t *testing.T) {
-	out := helm(t, "template", "../../deploy/chart", "--set=stuckAfterSeconds=900,prometheusRule.enabled=true")
+	out := helm(t, "template", "../../deploy/chart", withoutPolicy,
+		"--set=stuckAfterSeconds=900,prometheusRule.enabled=true")
 	require.Contains(t, out, "--stuck-after=900s")
 	require.Contains(t, out, "or 900 * group by")
 }
 
 func TestChart_SetsLabelsOfEnvironments(t *testing.T) {
 	for labels, want := range map[string]string{`["region"]`: "on (region, group)", `[]`: "on (group)"} {
-		out := helm(t, "template", "../../deploy/chart", "--set=prometheusRule.enabled=true",
+		out := helm(t, "template", "../../deploy/chart", withoutPolicy, "--set=prometheusRule.enabled=true",
 			"--set-json=prometheusRule.environmentLabels="+labels)
 		require.Contains(t, out, want)
 		require.NotContains(t, out, "cluster, env")
 	}
+}
+
+func TestChart_SetsScrapeTimeoutOnlyIfSet(t *testing.T) {
+	args := []string{"template", "../../deploy/chart", withoutPolicy, "--set=serviceMonitor.enabled=true"}
+	require.NotContains(t, helm(t, args...), "scrapeTimeout")
+
+	out := helm(t, append(args, "--set=serviceMonitor.interval=60s,serviceMonitor.scrapeTimeout=30s")...)
+	require.Equal(t, 2, strings.Count(out, "scrapeTimeout: 30s"), "for the fleet and for the monitor")
+}
+
+// KEDA 2.17.0 rejects a fallback unless the trigger states the default type.
+func TestChart_StatesMetricTypeForFallback(t *testing.T) {
+	out := helm(t, "template", "../../deploy/chart", withoutPolicy, "--set=autoscaling.enabled=true")
+	require.Contains(t, out, "fallback:")
+	require.Contains(t, out, "metricType: AverageValue")
+}
+
+func TestChart_WorksAsConditionalDependency(t *testing.T) {
+	const definition = `{apiVersion: v2, name: shop, version: 1.0.0,
+  dependencies: [{name: tenure, version: "*", condition: tenure.enabled}]}`
+
+	parent := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(parent, "Chart.yaml"), []byte(definition), 0o600))
+	require.NoError(t, os.CopyFS(filepath.Join(parent, "charts", "tenure"), os.DirFS("../../deploy/chart")))
+
+	// Helm passes the condition's value on to the dependency, whose schema must know it.
+	out := helm(t, "template", parent, "--set=tenure.enabled=true,tenure.networkPolicy.enabled=false")
+	require.Contains(t, out, "kind: Deployment")
+	require.NotContains(t, helm(t, "template", parent, "--set=tenure.enabled=false"), "kind:")
+
+	// Without a condition, Helm would install a chart that was meant to be disabled.
+	require.Contains(t, refusal(t, withoutPolicy, "--set=enabled=false"), "condition: tenure.enabled")
 }

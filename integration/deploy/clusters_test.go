@@ -212,7 +212,7 @@ func TestManifests_AcceptedByClusters(t *testing.T) {
 		about = regexp.MustCompile(`(?m)^version: .*`).ReplaceAll(about, []byte("$0+a1b2c3d4e5f6"))
 		require.NoError(t, os.WriteFile(filepath.Join(folder, "Chart.yaml"), about, 0o600))
 		c.namespace("flux", restricted)
-		c.accepts("flux", documents(t, "chart of Flux", helm(t, "template", "shop", folder)))
+		c.accepts("flux", documents(t, "chart of Flux", helm(t, "template", "shop", folder, withoutPolicy)))
 	})
 
 	t.Run("OpenShift", func(t *testing.T) {
@@ -231,7 +231,8 @@ func TestManifests_AcceptedByClusters(t *testing.T) {
 		c.accepts("openshift", append(chart(t, "--values="+file), documents(t, "edited", string(edited))...))
 
 		c.namespace("openshift-without-values", "openshift=true")
-		c.do(helm(t, "template", "shop", "../../deploy/chart"), "-n", "openshift-without-values", "apply", "-f", "-")
+		c.do(helm(t, "template", "shop", "../../deploy/chart", withoutPolicy),
+			"-n", "openshift-without-values", "apply", "-f", "-")
 		require.Eventually(t, func() bool {
 			return strings.Contains(c.rejections("openshift-without-values"), "assigns the ids")
 		}, time.Minute, 200*time.Millisecond, "otherwise the values would not be needed")
@@ -249,7 +250,7 @@ func TestChart_InstallsFromRelease(t *testing.T) {
 	require.Len(t, charts, 1)
 	c := startControlPlane(t)
 	c.namespace("shop", "pod-security.kubernetes.io/enforce=restricted")
-	helm(t, "install", "shop", charts[0], "--namespace=shop", "--kubeconfig="+c.kubeconfig)
+	helm(t, "install", "shop", charts[0], withoutPolicy, "--namespace=shop", "--kubeconfig="+c.kubeconfig)
 	require.Eventually(t, func() bool {
 		pods := c.do("", "-n", "shop", "get", "pods", "-o", "name")
 		return strings.Count(pods, "shop-fleet-") == 3 && strings.Count(pods, "shop-monitor-") == 1

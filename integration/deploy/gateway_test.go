@@ -32,7 +32,7 @@ func TestDashboard_HasDataForGateways(t *testing.T) {
 	require.NoError(t, os.WriteFile(key, []byte(strings.Repeat("a2V5", 16)), 0o600))
 
 	gateway := scrape(t, "tenure_checkpoints_total", build(t), "serve", "--endpoints", endpoints,
-		"--blob-listen", "127.0.0.1:0", "--account-key-file", key)
+		"--start", "earliest", "--blob-listen", "127.0.0.1:0", "--account-key-file", key)
 	monitor := scrape(t, "tenure_monitor_partition_lag_events", build(t), "monitor", "--endpoints", endpoints)
 	require.Contains(t, monitor, "process_start_time_seconds", "TenureMonitorGone needs it")
 	series := steadySeries(t, "gateway", gateway) + steadySeries(t, "monitor", monitor)

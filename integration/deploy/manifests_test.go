@@ -74,10 +74,13 @@ func manifests(t *testing.T) []object {
 	return objects
 }
 
+// withoutPolicy states the value that the chart requires. Later settings override it.
+const withoutPolicy = "--values=testdata/open.yaml"
+
 // chart returns the chart's output.
 func chart(t *testing.T, settings ...string) []object {
 	t.Helper()
-	args := append([]string{"template", "shop", "../../deploy/chart"}, settings...)
+	args := append([]string{"template", "shop", "../../deploy/chart", withoutPolicy}, settings...)
 	return documents(t, fmt.Sprint("chart ", settings), helm(t, args...))
 }
 
@@ -121,10 +124,14 @@ func TestManifests_AreValid(t *testing.T) {
 		"StatefulSet":         {"apis/apps/v1", "api.apps.v1.StatefulSet", decodeAs[apps.StatefulSet]},
 		"Deployment":          {"apis/apps/v1", "api.apps.v1.Deployment", decodeAs[apps.Deployment]},
 		"Job":                 {"apis/batch/v1", "api.batch.v1.Job", decodeAs[batch.Job]},
+		"CronJob":             {"apis/batch/v1", "api.batch.v1.CronJob", decodeAs[batch.CronJob]},
 		"PodDisruptionBudget": {"apis/policy/v1", "api.policy.v1.PodDisruptionBudget", decodeAs[policy.PodDisruptionBudget]},
 		"ServiceAccount":      {"api/v1", "api.core.v1.ServiceAccount", decodeAs[core.ServiceAccount]},
 		"ConfigMap":           {"api/v1", "api.core.v1.ConfigMap", decodeAs[core.ConfigMap]},
 		"Ingress":             {"apis/networking.k8s.io/v1", "api.networking.v1.Ingress", decodeAs[networking.Ingress]},
+		"PersistentVolumeClaim": {
+			"api/v1", "api.core.v1.PersistentVolumeClaim", decodeAs[core.PersistentVolumeClaim],
+		},
 		"NetworkPolicy": {
 			"apis/networking.k8s.io/v1", "api.networking.v1.NetworkPolicy", decodeAs[networking.NetworkPolicy],
 		},
@@ -225,7 +232,7 @@ func TestManifests_MatchChart(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 	files, err := os.ReadDir(folder)
 	require.NoError(t, err)
-	require.Len(t, files, 4)
+	require.Len(t, files, 5)
 	for _, file := range files {
 		want, err := os.ReadFile(filepath.Join(folder, file.Name()))
 		require.NoError(t, err)

@@ -12,8 +12,9 @@ import (
 func TestChart_LintsAndRenders(t *testing.T) {
 	u := newUser(t)
 	helm, chart := cmp.Or(os.Getenv("HELM"), "helm"), u.download("tenure-*.tgz")
-	u.run(helm, "lint", "--strict", chart)
-	manifests := u.run(helm, "template", "shop", chart, "--set=prometheusRule.enabled=true,dashboard.enabled=true")
+	u.run(helm, "lint", "--strict", chart, "--set=networkPolicy.enabled=true")
+	manifests := u.run(helm, "template", "shop", chart,
+		"--set=networkPolicy.enabled=true,prometheusRule.enabled=true,dashboard.enabled=true")
 	for _, want := range []string{
 		"name: shop-fleet", "name: shop-monitor", "image: ghcr.io/tenure-go/tenure:", "alert: Tenure", `"panels"`,
 	} {

@@ -1,7 +1,6 @@
 package release
 
 import (
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -10,20 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func readWorkflow(t *testing.T) string {
-	t.Helper()
-
-	text, err := os.ReadFile("../../.github/workflows/release.yml")
-	require.NoError(t, err)
-
-	return string(text)
-}
+const workflow = ".github/workflows/release.yml"
 
 // An action's owner can move its tags, and could then sign a release.
 func TestWorkflow_PinsActionsByCommit(t *testing.T) {
 	t.Parallel()
 
-	actions := regexp.MustCompile(`uses: ([^.].*)`).FindAllStringSubmatch(readWorkflow(t), -1)
+	actions := regexp.MustCompile(`uses: ([^.].*)`).FindAllStringSubmatch(readSource(t, workflow), -1)
 	require.NotEmpty(t, actions)
 
 	for _, action := range actions {
@@ -34,7 +26,7 @@ func TestWorkflow_PinsActionsByCommit(t *testing.T) {
 func TestWorkflow_RunsNoTestWhileItCanWrite(t *testing.T) {
 	t.Parallel()
 
-	others, release, found := strings.Cut(readWorkflow(t), "\n  release:\n")
+	others, release, found := strings.Cut(readSource(t, workflow), "\n  release:\n")
 	require.True(t, found)
 
 	require.NotContains(t, others, ": write")

@@ -193,3 +193,28 @@ capabilities:
     secretName: {{ index . 1 }}
     defaultMode: 0440
 {{- end }}
+
+{{/* The error for a release that does not state networkPolicy.enabled. */}}
+{{- define "tenure.networkPolicyChoice" -}}
+Set networkPolicy.enabled to true or false. This release serves port 9090 without authentication.
+
+false: every pod in the cluster can read
+{{- if .Values.monitor.enabled }}
+  - from the monitor, the names of all groups, partitions (such as tenants) and hosts, and the reasons that operators give
+{{- end }}
+{{- if .Values.fleet.enabled }}
+  - from the fleet, its metrics, with the names of its group and partitions (such as tenants)
+{{- end }}
+
+true: only these clients can connect, and all others are cut off without an error
+  - networkPolicy.metrics: Prometheus, by default in the namespace "monitoring"
+{{- if .Values.monitor.enabled }}
+  - networkPolicy.keda: KEDA, by default in the namespace "keda"
+  - networkPolicy.page: an ingress controller or other clients of the page, by default none
+{{- end }}
+{{- if and .Values.fleet.enabled .Values.fleet.port }}
+  - networkPolicy.app: clients of fleet.port, by default only the fleet's own pods
+{{- end }}
+  - kubectl port-forward, and the kubelet's probes
+Other ports of these pods, such as a sidecar's, are closed. The cluster's network plugin must enforce NetworkPolicies.
+{{- end }}

@@ -1,3 +1,7 @@
+{{- /* "helm upgrade --reuse-values" may leave the value unset. */}}
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail "enabled is false, which works only in a parent chart whose dependency has \"condition: tenure.enabled\"." }}
+{{- end }}
 {{- if .Values.fleet.enabled }}
 {{- $f := .Values.fleet }}
 {{- $of := dict "root" . "part" "fleet" "of" $f "etcd" .Values.etcd }}

@@ -1,3 +1,8 @@
+{{- /* Neither value is a safe default: one shows names to every pod, and the other can silently cut off a client. */}}
+{{- $hasPods := or .Values.fleet.enabled .Values.monitor.enabled }}
+{{- if and $hasPods (not (kindIs "bool" .Values.networkPolicy.enabled)) }}
+{{- fail (include "tenure.networkPolicyChoice" .) }}
+{{- end }}
 {{- if .Values.networkPolicy.enabled }}
 {{- $n := .Values.networkPolicy }}
 {{- range $part := list "fleet" "monitor" }}

@@ -18,6 +18,9 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ $.Values.serviceMonitor.interval }}
+      {{- with $.Values.serviceMonitor.scrapeTimeout }}
+      scrapeTimeout: {{ . }}
+      {{- end }}
 {{- end }}
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}

@@ -27,6 +27,8 @@ spec:
   {{- end }}
   triggers:
     - type: metrics-api
+      # This is the default, but KEDA 2.17.0 rejects a fallback without it.
+      metricType: AverageValue
       metadata:
         {{- $query := printf "group=%s&lagPerReplica=%d" (urlquery $a.group) (int64 $a.lagPerReplica) }}
         {{- with $a.loadPerReplica }}
@@ -35,7 +37,7 @@ spec:
         url: http://{{ include "tenure.fullname" . }}-monitor.{{ .Release.Namespace }}.svc:9090/replicas?{{ $query }}
         valueLocation: replicas
         targetValue: "1"
-        # The monitor waits for the event hub.
+        # The monitor waits for the event hub. KEDA before 2.20 uses its global timeout instead.
         timeout: 20s
         {{- with $a.metadata }}
         {{- toYaml . | nindent 8 }}

@@ -7,3 +7,5 @@ fleet:
 monitor:
   etcd: { tlsSecret: tenure-monitor-etcd-tls }
   connectionStringsSecret: tenure-hubs
+networkPolicy:
+  enabled: true # for access.yaml

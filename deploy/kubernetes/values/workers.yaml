@@ -12,3 +12,5 @@ fleet:
     - { name: TENURE_PROGRAM_VERSION, value: 1.0.0 }
 monitor:
   enabled: false
+networkPolicy:
+  enabled: true # for access.yaml
