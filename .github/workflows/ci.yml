@@ -19,7 +19,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [actionlint, check, test, test-race, test-integration, test-simulation, test-servers, test-deploy]
+        target:
+          [actionlint, check, test, test-race, test-integration, test-upgrade, test-simulation, test-servers, test-deploy]
     runs-on: ubuntu-24.04
     # .ci/run installs Debian packages. Ubuntu's chromium is a snap. The image has no micromamba, so the tests that
     # need a Kubernetes API server are skipped. The weekly workflow runs them.
@@ -30,7 +31,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # The binary takes its version from the tags.
+          fetch-depth: 0 # The binary takes its version from the tags, and test-upgrade builds an earlier commit.
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
