@@ -128,9 +128,11 @@ var answers = map[string][]string{
 	"docs/operations/replay.md#apply-events-again":   {"--reapply", "delete from tenure_part"},
 	"docs/positions.md":                              {"`sequence_number` | `offset`", "tenure checkpoint truncate"},
 	"docs/reference.md":                              {"`tenure_partitions`"},
+	"docs/runbooks/etcd-fills-up.md":                 {"tenure event forget", "`OnSkip`"},
 	"docs/runbooks/etcd-lost.md":                     {"etcd has lost data", "group has no checkpoint", "--bump-revision"},
 	"docs/runbooks/etcd-two-clusters.md":             {"tenure doctor", "waiting for ours", "may have lost its data"},
 	"docs/runbooks/stuck-partition.md":               {"tenure group stuck-after"},
+	"docs/upgrading.md":                              {"needs a later version of Tenure", "## Go back"},
 	"docs/wire-format.md":                            {"percent"},
 	"docs/worker-protocol.md":                        {"## Descriptor 3", "workers/worker.py"},
 }

@@ -16,7 +16,7 @@ var fieldTypes = map[string]string{
 	"String": "string", "Stringer": "string", "ByteString": "string", "Error": "string", "NamedError": "string",
 	"Stack": "string", "Strings": "strings", "Errors": "strings", "Bool": "boolean", "Time": "time",
 	"Duration": "duration", "Int": "number", "Int32": "number", "Int64": "number", "Int64p": "number",
-	"Uint64": "number",
+	"Uint64": "number", "Reflect": "object",
 }
 
 // fieldRow matches a row of the table of fields.
