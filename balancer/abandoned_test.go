@@ -86,7 +86,7 @@ func (f *fleet) requireAbandoned(want []string, areMany bool) {
 	abandoned := s.Abandoned()
 
 	require.ElementsMatch(f.t, want, abandoned.Partitions)
-	require.Equal(f.t, areMany, abandoned.AreMany(len(s.Ownerships)))
+	require.Equal(f.t, areMany, abandoned.AreMany(s.Ownerships.Len()))
 }
 
 // A release has a wrong filter, so its source lists no tenant.
@@ -98,7 +98,7 @@ func TestReady_ReleaseThatListsNothingStopsAtFirstMember(t *testing.T) {
 		require.Len(t, released, 1)
 		require.ErrorIs(t, released[0].Ready(), errLeftOut)
 		require.Equal(t, 1, logs.FilterMessageSnippet("not ready: source lists no partitions").Len())
-		require.Len(t, f.mirror.Snapshot().Ownerships, 60)
+		require.Equal(t, 60, f.mirror.Snapshot().Ownerships.Len())
 	})
 }
 
@@ -124,7 +124,7 @@ func TestReady_ServiceWithoutPartitions(t *testing.T) {
 			require.NotErrorIs(t, members[1].Ready(), errLeftOut)
 		}
 
-		require.Len(t, f.mirror.Snapshot().Ownerships, 1)
+		require.Equal(t, 1, f.mirror.Snapshot().Ownerships.Len())
 	})
 }
 
@@ -358,7 +358,7 @@ func TestAbandoned_ByRestartsDoNotAddUp(t *testing.T) {
 				<-time.After(2*time.Minute + 15*time.Second)
 
 				s := f.mirror.Snapshot()
-				require.False(t, s.Abandoned().AreMany(len(s.Ownerships)), "after %d restarts", version)
+				require.False(t, s.Abandoned().AreMany(s.Ownerships.Len()), "after %d restarts", version)
 
 				m.leave()
 			}

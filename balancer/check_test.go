@@ -129,7 +129,7 @@ func TestCheck_ErrorIsOnlyInMemberRecord(t *testing.T) {
 
 		// The reason for the move names the check.
 		db.goDown()
-		moved := f.awaitOwned("b", 2).Ownerships[partition]
+		moved := f.awaitOwned("b", 2).Ownerships.Get(partition)
 		require.Equal(t, "reassigned from a: the check of a fails", moved.Reason)
 
 		// No record but the member's quotes its error.

@@ -215,7 +215,7 @@ func awaitLongBackoff(calls <-chan time.Time) {
 // retryPartition0 deletes the partition's ownership, as an operator's retry does.
 func (f *fleet) retryPartition0() {
 	f.t.Helper()
-	require.NoError(f.t, admin.DeleteOwnerships(soon(f.t), f.observer.Store, f.mirror.Snapshot().Ownerships["0"]))
+	require.NoError(f.t, admin.DeleteOwnerships(soon(f.t), f.observer.Store, f.mirror.Snapshot().Ownerships.Get("0")))
 }
 
 func (f *fleet) pauseAndResumePartition0() {

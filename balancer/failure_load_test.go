@@ -316,7 +316,7 @@ func (g *failingGroup) requireRecovery() {
 	g.t.Logf("from %v to %v after the failures: %v", settleTime, 2*settleTime, sent)
 	require.Less(g.t, sent.others, int64(100))
 
-	g.await("all partitions are owned", func(s *groups.Snapshot) bool { return len(s.Ownerships) == len(g.ids) })
+	g.await("all partitions are owned", func(s *groups.Snapshot) bool { return s.Ownerships.Len() == len(g.ids) })
 }
 
 // outsider writes to etcd continuously, like a client that is unrelated to the group.

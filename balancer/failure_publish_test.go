@@ -140,7 +140,7 @@ func TestPublishFailures_LeavesNoGapBetweenOwners(t *testing.T) {
 			f.pinTo(owner, "0")
 			f.await("it fails on "+owner, func(s *groups.Snapshot) bool {
 				require.Len(t, s.Failures, 1)
-				return s.Failures["0"].OwnerID == owner && s.Ownerships["0"].OwnerID == owner
+				return s.Failures["0"].OwnerID == owner && s.Ownerships.Get("0").OwnerID == owner
 			})
 		}
 	})

@@ -44,7 +44,7 @@ func TestGrace_ReservesPartitionsForRestart(t *testing.T) {
 
 		// The other member has not even had to claim its own again.
 		for _, id := range sortedPartitionsOf(before, "b") {
-			require.Equal(t, before.Ownerships[id], after.Ownerships[id])
+			require.Equal(t, before.Ownerships.Get(id), after.Ownerships.Get(id))
 		}
 
 		events.awaitAll(f.ids)
@@ -212,7 +212,7 @@ func TestGrace_IsNotChangedByReplacedMember(t *testing.T) {
 		// The member is disconnected until both its leases have expired.
 		proxy.Silence()
 		f.await("the leases have expired", func(s *groups.Snapshot) bool {
-			return len(s.Members)+len(s.Ownerships)+len(s.Graces) == 0
+			return len(s.Members)+s.Ownerships.Len()+len(s.Graces) == 0
 		})
 
 		// Another process takes over its owner ID.

@@ -2,7 +2,6 @@ package balancer
 
 import (
 	"context"
-	"maps"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -172,10 +171,10 @@ func (b *lagBroker) install(o *Options) {
 // asIfAllOwnedBy returns a copy of a snapshot in which one member has made all the claims.
 func asIfAllOwnedBy(owner string, s *groups.Snapshot) *groups.Snapshot {
 	changed := *s
-	changed.Ownerships = maps.Clone(s.Ownerships)
-	for id, ownership := range s.Ownerships {
+	changed.Ownerships = s.Ownerships.Clone()
+	for id, ownership := range s.Ownerships.All() {
 		ownership.OwnerID = owner
-		changed.Ownerships[id] = ownership
+		changed.Ownerships.Put(id, ownership)
 	}
 
 	return &changed

@@ -67,7 +67,7 @@ func TestLostLease_CostsOneClaimPerPartition(t *testing.T) {
 		f.restartEtcd()
 		<-time.After(time.Minute)
 
-		f.awaitClaimedAgain(slices.Collect(maps.Values(before.Ownerships))...)
+		f.awaitClaimedAgain(slices.Collect(maps.Values(before.Ownerships.Map()))...)
 		require.Equal(t, 8, f.claims(before.Revision))
 	})
 }
@@ -107,7 +107,7 @@ func TestLostLease_GraceCoversStopInGap(t *testing.T) {
 
 		// The successor gets the same partitions.
 		f.start("a", idleHandler, graceOf(time.Minute))
-		f.awaitClaimedAgain(slices.Collect(maps.Values(before.Ownerships))...)
+		f.awaitClaimedAgain(slices.Collect(maps.Values(before.Ownerships.Map()))...)
 	})
 }
 

@@ -65,7 +65,7 @@ func TestMember_LosesPartitionToOtherConsumer(t *testing.T) {
 
 		// The other consumer steals the member's only partition.
 		awaitsLoss.Store(true)
-		other.steal(before.Ownerships[sortedPartitionsOf(before, "a")[0]])
+		other.steal(before.Ownerships.Get(sortedPartitionsOf(before, "a")[0]))
 		require.ErrorIs(t, events.await(t, EventLost, 1)[0].Err, tenure.ErrOwnershipLost)
 		awaitsLoss.Store(false)
 		f.awaitOwned("other", 5)
@@ -91,7 +91,7 @@ func TestMember_StealsShareFromProcessor(t *testing.T) {
 			f.await(fmt.Sprintf("the Processor owns %d partitions, and %d members the rest", kept, members),
 				func(s *groups.Snapshot) bool {
 					shares := owners(s)
-					return len(s.Ownerships) == 7 && shares["sdk"] == kept && len(shares) == 1+members
+					return s.Ownerships.Len() == 7 && shares["sdk"] == kept && len(shares) == 1+members
 				})
 			require.Equal(t, kept, processor.claimRound())
 		}

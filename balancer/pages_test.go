@@ -32,7 +32,7 @@ func TestPages_ChangeRewritesOnlyItsOwn(t *testing.T) {
 		f.ids = numbered(41)
 		tenants.set(f.ids)
 		f.members[0].Refresh()
-		owner := f.awaitBalanced(4).Ownerships["40"].OwnerID
+		owner := f.awaitBalanced(4).Ownerships.Get("40").OwnerID
 		<-time.After(time.Minute)
 
 		written, err := f.client.Get(soon(t), f.key("", ""), clientv3.WithPrefix(), clientv3.WithMinModRev(before.Revision+1))

@@ -71,8 +71,8 @@ func TestJoin_MovesOnlyShareOfNewMember(t *testing.T) {
 
 		// Its share is 1024 / 32 partitions.
 		moved := 0
-		for id, ownership := range after.Ownerships {
-			if ownership.OwnerID != before.Ownerships[id].OwnerID {
+		for id, ownership := range after.Ownerships.All() {
+			if ownership.OwnerID != before.Ownerships.Get(id).OwnerID {
 				moved++
 			}
 		}

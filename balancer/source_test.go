@@ -130,7 +130,7 @@ func TestSource_DiffersBetweenMembers(t *testing.T) {
 		// b lists all of them, and gets the other half.
 		b := f.start("b", idleHandler)
 		f.await("all partitions are owned, four of them by a", func(s *groups.Snapshot) bool {
-			return len(s.Ownerships) == 8 && owners(s)["a"] == 4
+			return s.Ownerships.Len() == 8 && owners(s)["a"] == 4
 		})
 
 		// Once its source has caught up, a can take over from b.
@@ -163,8 +163,8 @@ func TestSource_AddsPartitions(t *testing.T) {
 		stream.set(f.ids)
 		after := f.awaitBalanced(2)
 
-		for id, ownership := range before.Ownerships {
-			require.Equal(t, ownership.ETag, after.Ownerships[id].ETag, "partition %s has moved", id)
+		for id, ownership := range before.Ownerships.All() {
+			require.Equal(t, ownership.ETag, after.Ownerships.Get(id).ETag, "partition %s has moved", id)
 		}
 	})
 }

@@ -3,7 +3,6 @@ package balancer
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -99,7 +98,7 @@ func (f *fleet) existingRecord(kind, name string) *mvccpb.KeyValue {
 func (f *fleet) awaitPartitionOwner(partition, owner string) {
 	f.t.Helper()
 	f.await(owner+" owns partition "+partition, func(s *groups.Snapshot) bool {
-		return s.Ownerships[partition].OwnerID == owner
+		return s.Ownerships.Get(partition).OwnerID == owner
 	})
 }
 
@@ -116,7 +115,7 @@ func (f *fleet) pollUntil(what string, isMet func() bool) {
 
 // sortedPartitionsOf returns the partitions of an owner.
 func sortedPartitionsOf(s *groups.Snapshot, owner string) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Ownerships)), func(id string) bool {
-		return s.Ownerships[id].OwnerID != owner
+	return slices.DeleteFunc(slices.Sorted(s.Ownerships.IDs()), func(id string) bool {
+		return s.Ownerships.Get(id).OwnerID != owner
 	})
 }

@@ -66,7 +66,7 @@ func TestTrustExpiry_PartitionMovesAfterRecovery(t *testing.T) {
 func TestTrustExpiry_LossIsDetectedAfterRecovery(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		a := startWithJumpingClock(f)
-		ownership := f.mirror.Snapshot().Ownerships["0"]
+		ownership := f.mirror.Snapshot().Ownerships.Get("0")
 
 		// Trust expires shortly before a renewal. In that gap, an operator releases the partition by force. That alerts
 		// the member, which has to put off its audit.

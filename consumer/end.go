@@ -304,7 +304,7 @@ func (e *streamEnd) read(ctx context.Context) (*groups.Snapshot, error) {
 }
 
 func progressOf(stored *groups.Snapshot, partition string) driver.Progress {
-	c := stored.Checkpoints[partition]
+	c := stored.Checkpoints.Get(partition)
 	return driver.Progress{Position: c.Position, State: c.State}
 }
 
@@ -346,7 +346,7 @@ func (e *streamEnd) noteUnowned(stored *groups.Snapshot) {
 
 	for i := range e.partitions {
 		switch p := &e.partitions[i]; {
-		case !p.isBehind, stored.Ownerships[p.id].OwnerID != "", isPausedAsTruncated(stored, p.id):
+		case !p.isBehind, stored.Ownerships.Get(p.id).OwnerID != "", isPausedAsTruncated(stored, p.id):
 			// The remedy below would make a truncated partition miss events.
 			p.unownedSince = time.Time{}
 		case p.unownedSince.IsZero():

@@ -110,7 +110,7 @@ func (w *world) awaitPause() (reason string) {
 	w.await("the partition is paused", func() bool {
 		seen := w.snapshot(records)
 		reason = seen.Controls.Paused["0"].Reason
-		return reason != "" && seen.Ownerships["0"].OwnerID == ""
+		return reason != "" && seen.Ownerships.Get("0").OwnerID == ""
 	})
 	return reason
 }
@@ -320,7 +320,7 @@ func TestBounds_GiveNoLagForOffset(t *testing.T) {
 
 		pass(time.Minute)
 		seen := w.snapshot(w.operator())
-		require.NotEmpty(t, seen.Ownerships["0"].OwnerID)
+		require.NotEmpty(t, seen.Ownerships.Get("0").OwnerID)
 		require.Empty(t, seen.LagReports["p1"].Lags)
 	})
 }
@@ -556,7 +556,7 @@ func newBroker(began time.Time) *broker {
 func (w *world) owners(records *groups.Store) (owners []string) {
 	seen := w.snapshot(records)
 	for id := range 6 {
-		owners = append(owners, seen.Ownerships[strconv.Itoa(id)].OwnerID)
+		owners = append(owners, seen.Ownerships.Get(strconv.Itoa(id)).OwnerID)
 	}
 	return owners
 }

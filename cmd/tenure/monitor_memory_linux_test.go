@@ -76,7 +76,7 @@ func TestMonitor_StaysWithinChartsMemoryForLargestJob(t *testing.T) {
 	// The page counts all parts, says that it omits most, and shows the failed one.
 	page := pages[0]
 	require.Equal(t, jobCounts{Partitions: 100_000, Finished: 90_000, Failed: 1, Unowned: 9_999}, page.Group)
-	require.Equal(t, "this page shows 2,001 of 100,000 partitions, failing ones first", page.Findings[0].What)
+	require.Equal(t, "this page shows 10,000 of 100,000 partitions, failing ones first", page.Findings[0].What)
 	require.Contains(t, page.Partitions, jobRow{Partition: "99999", State: "FAILED"})
 }
 

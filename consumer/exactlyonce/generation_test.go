@@ -219,7 +219,7 @@ func (h *history) tryConsumeUpTo(generation string, last int64) (pauseReason str
 	h.await("the consumer has caught up or paused the partition", func() bool {
 		snapshot := h.snapshot()
 		pauseReason = snapshot.Controls.Paused["0"].Reason
-		return pauseReason != "" || snapshot.Checkpoints["0"].Position.SequenceNumber() == last
+		return pauseReason != "" || snapshot.Checkpoints.Get("0").Position.SequenceNumber() == last
 	})
 
 	return pauseReason

@@ -54,8 +54,8 @@ func TestSteps_LastCursorIsNotStored(t *testing.T) {
 			*n++
 			return *n == 10, nil
 		})).result())
-		done := f.await("the part is done", func(s *groups.Snapshot) bool { return s.Checkpoints["0"].State.Finished })
-		require.Contains(t, done.Checkpoints["0"].String(), "offset 9")
+		done := f.await("the part is done", func(s *groups.Snapshot) bool { return s.Checkpoints.Get("0").State.Finished })
+		require.Contains(t, done.Checkpoints.Get("0").String(), "offset 9")
 	})
 }
 

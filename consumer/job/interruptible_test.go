@@ -83,7 +83,7 @@ func TestCall_CheckpointStoresPositionThatWasOnlyMarked(t *testing.T) {
 		}), func(o *Options) { o.CheckpointInterval = 100 * 365 * 24 * time.Hour })
 
 		f.await("the position is stored", func(s *groups.Snapshot) bool {
-			return s.Checkpoints["0"].Position == tenure.At(3)
+			return s.Checkpoints.Get("0").Position == tenure.At(3)
 		})
 	})
 }

@@ -51,7 +51,7 @@ func TestRun_CompletesEachPartOnce(t *testing.T) {
 		require.Equal(t, 1, late.logged(doneBefore))
 		require.Zero(t, late.logs.FilterLevelExact(zap.WarnLevel).Len(), "a recurring job often has nothing to do")
 		require.Equal(t, once(f.ids...), count.all())
-		require.True(t, f.awaitOwned(0).Checkpoints["0"].State.Finished)
+		require.True(t, f.awaitOwned(0).Checkpoints.Get("0").State.Finished)
 
 		f.reset("5", `{"sequence_number":3}`)
 		again := f.start("again", do)
@@ -219,7 +219,7 @@ func TestReady_AfterCallSucceeds(t *testing.T) {
 		require.NoError(t, p.Alive(t.Context()))
 		fixed.Store(true)
 		f.await("the part works", func(s *groups.Snapshot) bool {
-			return len(s.Checkpoints) == 1 && len(s.Failures) == 0
+			return s.Checkpoints.Len() == 1 && len(s.Failures) == 0
 		})
 		require.NoError(t, p.Ready())
 	})

@@ -53,7 +53,7 @@ func (f *fleet) revision() int64 {
 func (f *fleet) awaitStopped() *groups.Snapshot {
 	f.t.Helper()
 	return f.await("the group has stopped", func(s *groups.Snapshot) bool {
-		return len(s.Members)+len(s.Ownerships) == 0 && s.Planner.OwnerID == "" && s.Controls.Kind != ""
+		return len(s.Members)+s.Ownerships.Len() == 0 && s.Planner.OwnerID == "" && s.Controls.Kind != ""
 	})
 }
 

@@ -94,7 +94,7 @@ func TestLedger_IsReopenedAfterFailure(t *testing.T) {
 		require.Equal(t, map[string]int{"0": rowsPerPart, "1": rowsPerPart}, d.rows)
 		require.Equal(t, map[string]int{"0": 2, "1": 3}, d.opened.all())
 		shown := f.await("both parts are done", func(s *groups.Snapshot) bool { return len(s.Controls.Finished) == 2 })
-		require.Contains(t, shown.Checkpoints["0"].String(), " "+strings.Repeat("€", maxProgress/3)+"…")
+		require.Contains(t, shown.Checkpoints.Get("0").String(), " "+strings.Repeat("€", maxProgress/3)+"…")
 	})
 }
 

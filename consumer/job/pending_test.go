@@ -27,7 +27,7 @@ func tenSteps(count *tally) Handler {
 func (f *fleet) awaitStep(part string) {
 	f.t.Helper()
 	f.await("a step is stored", func(s *groups.Snapshot) bool {
-		_, stored := s.Checkpoints[part]
+		stored := s.Checkpoints.Has(part)
 		return stored
 	})
 }
@@ -68,7 +68,7 @@ func TestRun_IncludesPartsOfOtherProcesses(t *testing.T) {
 			other = f.startWith(f.connect(), "a", balancer.Fixed("x"), Whole(func(ctx context.Context, _ Part) error {
 				return work(ctx, time.Hour)
 			}), parallelism(1))
-			f.await("x has an owner", func(s *groups.Snapshot) bool { return s.Ownerships["x"].OwnerID == "a" })
+			f.await("x has an owner", func(s *groups.Snapshot) bool { return s.Ownerships.Get("x").OwnerID == "a" })
 			if !joinsFirst {
 				ours = f.startWith(f.connect(), "b", balancer.Fixed("own"), tenSteps(count))
 			}

@@ -120,7 +120,7 @@ func TestSlots_SporadicErrorsFreeNone(t *testing.T) {
 		}), parallelism(1))
 
 		<-time.After(5 * time.Minute)
-		require.Len(t, f.mirror.Snapshot().Ownerships, 1)
+		require.Equal(t, 1, f.mirror.Snapshot().Ownerships.Len())
 	})
 }
 

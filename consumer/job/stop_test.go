@@ -120,7 +120,7 @@ func TestRun_PartFinishesDuringOutage(t *testing.T) {
 				return nil
 			}), func(o *Options) { o.LeaseTTL = 3 * time.Second })
 		f.await("the call has returned, and the lease has expired", func(s *groups.Snapshot) bool {
-			return calls.Load() > 0 && len(s.Ownerships) == 0
+			return calls.Load() > 0 && s.Ownerships.Len() == 0
 		})
 		proxy.Heal(faultproxy.DropHeld)
 		require.NoError(t, p.result())

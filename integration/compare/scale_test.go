@@ -97,13 +97,13 @@ func (g *group) startWithProcess(members int) (took float64, kill func()) {
 func (g *group) pause(members int) float64 {
 	g.t.Helper()
 	const partition = "0"
-	before := g.mirror.Snapshot().Ownerships[partition].ETag
+	before := g.mirror.Snapshot().Ownerships.Get(partition).ETag
 	const duration = usualTTL + 3*time.Second
 	script := fmt.Sprintf(`kill -STOP %[1]s; sleep %.0[2]f; kill -CONT %[1]s`,
 		strings.Join(g.processes, " "), duration.Seconds())
 	require.NoError(g.t, testkit.CommandContext(g.t.Context(), "sh", "-c", script).Run())
 	began := time.Now()
-	for s := g.mirror.Snapshot(); s.Ownerships[partition].ETag == before; s = g.mirror.Snapshot() {
+	for s := g.mirror.Snapshot(); s.Ownerships.Get(partition).ETag == before; s = g.mirror.Snapshot() {
 		<-s.Changed()
 	}
 	g.awaitBalance(members)

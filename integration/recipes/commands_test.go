@@ -160,7 +160,7 @@ func (s *site) followRunbook(afterPause func()) {
 
 	s.await("the others run", func() bool {
 		owners := s.snapshot().Ownerships
-		return !slices.ContainsFunc(bystanders, func(tenant string) bool { return owners[tenant].OwnerID == "" })
+		return !slices.ContainsFunc(bystanders, func(tenant string) bool { return owners.Get(tenant).OwnerID == "" })
 	})
 }
 

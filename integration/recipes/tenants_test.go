@@ -66,7 +66,7 @@ func TestPollTenant_RestartsOnlyHungPoller(t *testing.T) {
 			require.Equal(t, "hung", entry.ContextMap()["partition"])
 		}
 		require.Equal(t, 1, f.startsOf("healthy"))
-		require.True(t, f.snapshot().Checkpoints["healthy"].Position.IsZero())
+		require.True(t, f.snapshot().Checkpoints.Get("healthy").Position.IsZero())
 	})
 }
 
@@ -429,7 +429,7 @@ func TestCountWork_BalancesHeavyTenants(t *testing.T) {
 		pass(d)
 
 		loads := make([]int, 4)
-		for tenant, o := range f.snapshot().Ownerships {
+		for tenant, o := range f.snapshot().Ownerships.All() {
 			loads[slices.Index(names("pod", 4), o.OwnerID)] += weightOf(tenant)
 		}
 		f.t.Logf("the loads are %v", loads)

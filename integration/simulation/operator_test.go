@@ -274,7 +274,7 @@ func (l *eventLog) skipByHand(s step) {
 	}
 
 	// After a truncation or a recreation, the number may be that of another event.
-	isAmbiguous := func() bool { return l.isTruncated() || !l.isCurrent(since.Checkpoints[p.id].Position) }
+	isAmbiguous := func() bool { return l.isTruncated() || !l.isCurrent(since.Checkpoints.Get(p.id).Position) }
 	if e == nil || isAmbiguous() {
 		return
 	}
@@ -332,7 +332,7 @@ func (l *eventLog) repair() bool {
 func (l *eventLog) truncateByHand() bool {
 	p := l.p
 	since := p.group.snapshot()
-	if since == nil || (since.Ownerships[p.id].OwnerID != "" && p.isPaused()) {
+	if since == nil || (since.Ownerships.Get(p.id).OwnerID != "" && p.isPaused()) {
 		return false
 	}
 

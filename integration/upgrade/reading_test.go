@@ -80,7 +80,7 @@ func (r *reading) encodeOfGroup(s *groups.Snapshot, name string, kv *mvccpb.KeyV
 	case "assignment":
 		return encodeEntry(r.t, s.Assignments, id)
 	case "checkpoint":
-		return encodeCheckpoint(s.Checkpoints[id], kv)
+		return encodeCheckpoint(s.Checkpoints.Get(id), kv)
 	case "control":
 		return r.encodeControl(&s.Controls, rest, kv)
 	case "failure":
@@ -95,7 +95,7 @@ func (r *reading) encodeOfGroup(s *groups.Snapshot, name string, kv *mvccpb.KeyV
 	case "member":
 		return encodeEntry(r.t, s.Members, id)
 	case "ownership":
-		return record.EncodeOwnership(s.Ownerships[id], record.ClaimID(kv))
+		return record.EncodeOwnership(s.Ownerships.Get(id), record.ClaimID(kv))
 	case "planner":
 		return record.Encode(s.Planner)
 	case "processor":

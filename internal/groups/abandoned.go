@@ -111,7 +111,7 @@ func (s *Snapshot) Abandoned() Abandoned {
 
 	inList := slices.DeleteFunc(LackedByAll(s.Members), func(id string) bool {
 		_, isListed := slices.BinarySearch(s.Controls.Partitions, id)
-		return !isListed || dropped[id] || s.Controls.Has(id, Pause) || s.Ownerships[id].OwnerID != ""
+		return !isListed || dropped[id] || s.Controls.Has(id, Pause) || s.Ownerships.Get(id).OwnerID != ""
 	})
 
 	return s.Controls.Abandoned.Without(s.Controls.Partitions).With(inList)
@@ -132,7 +132,7 @@ func (s *Snapshot) KnowsRemovals() bool {
 // LacksList reports whether the group's list is partial or corrupt, or is missing although a member has written one.
 func (s *Snapshot) LacksList() bool {
 	// Members whose sources have never listed a partition write no list.
-	hasHadPartitions := len(s.Ownerships)+len(s.Checkpoints) > 0
+	hasHadPartitions := s.Ownerships.Len()+s.Checkpoints.Len() > 0
 	isExpected := s.ListWritten != 0 || (len(s.Members) > 0 && hasHadPartitions)
 
 	return s.Controls.Partitions == nil && isExpected

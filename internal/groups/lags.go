@@ -34,9 +34,13 @@ func decodeLagReport(value []byte) (LagReport, error) {
 // Lags returns the lags that the current owners have published, by partition. The snapshot must include checkpoints.
 func (s *Snapshot) Lags() map[string]*int64 {
 	lags := make(map[string]*int64)
-	for id := range s.Ownerships {
+	if len(s.LagReports) == 0 {
+		return lags
+	}
+
+	for id := range s.Ownerships.IDs() {
 		if lag := s.LagOf(id); lag.Events >= 0 {
-			lags[id] = &lag.Events
+			lags[id] = new(lag.Events)
 		}
 	}
 
@@ -45,7 +49,11 @@ func (s *Snapshot) Lags() map[string]*int64 {
 
 // LagOf returns what the current owner of a partition has published. Without that, both figures are unknown.
 func (s *Snapshot) LagOf(partition string) Lag {
-	o := s.Ownerships[partition]
+	if len(s.LagReports) == 0 {
+		return Lag{Events: -1}
+	}
+
+	o := s.Ownerships.Get(partition)
 
 	// A member keeps a partition in its record for up to 30 s after it has released it, and may even own it again by then.
 	// That figure belongs to the earlier ownership.

@@ -122,7 +122,7 @@ func (o *Owners) reset(kvs []*mvccpb.KeyValue, _ int64) {
 func (o *Owners) apply(events []*clientv3.Event, _ int64) {
 	var changesList bool
 	for _, e := range events {
-		if o.sets.put(string(e.Kv.Key), recordAfter(e)) {
+		if _, isPaged := o.sets.put(string(e.Kv.Key), recordAfter(e)); isPaged {
 			changesList = true
 		}
 	}

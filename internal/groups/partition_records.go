@@ -26,7 +26,7 @@ type PartitionRecords struct {
 
 // RecordsOf returns a partition's records. It treats a corrupt record as missing.
 func (s *Snapshot) RecordsOf(partition string) PartitionRecords {
-	r := PartitionRecords{Checkpoint: s.Checkpoints[partition], Kind: s.Controls.Kind}
+	r := PartitionRecords{Checkpoint: s.Checkpoints.Get(partition), Kind: s.Controls.Kind}
 	r.Checkpoint.Group = s.Group
 	r.Checkpoint.PartitionID = partition
 
@@ -40,7 +40,7 @@ func (s *Snapshot) RecordsOf(partition string) PartitionRecords {
 
 	if attempts, found := s.Controls.Attempted[partition]; found {
 		// If these records are restored after the owner has gone, the next one would take its call for a crash.
-		if attempts.Running != "" && s.Ownerships[partition].OwnerID != "" {
+		if attempts.Running != "" && s.Ownerships.Get(partition).OwnerID != "" {
 			attempts.Count--
 			attempts.Running = ""
 		}
@@ -56,7 +56,7 @@ func (s *Snapshot) RecordsOf(partition string) PartitionRecords {
 func (s *Snapshot) RecordsAfter(c tenure.Checkpoint) PartitionRecords {
 	// Keep the arrival rate, by which the planner balances.
 	if record.HasPosition(c) {
-		c.State.Arrivals = s.Checkpoints[c.PartitionID].State.Arrivals
+		c.State.Arrivals = s.Checkpoints.Get(c.PartitionID).State.Arrivals
 	}
 
 	r := PartitionRecords{Checkpoint: c, Kind: s.Controls.Kind}

@@ -101,7 +101,7 @@ func (s *Store) RewriteRecords(
 	defer leave()
 
 	// A transaction alerts each owner whose partitions it takes, so group the checkpoints by owner.
-	ownerOf := func(r PartitionRecords) string { return since.Ownerships[r.Checkpoint.PartitionID].OwnerID }
+	ownerOf := func(r PartitionRecords) string { return since.Ownerships.Get(r.Checkpoint.PartitionID).OwnerID }
 	all = slices.SortedStableFunc(slices.Values(all), func(a, b PartitionRecords) int {
 		return strings.Compare(ownerOf(a), ownerOf(b))
 	})
@@ -147,7 +147,7 @@ func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, option
 		seen[c.PartitionID] = true
 
 		// Only members stop when they lose a partition. An SDK Processor would claim it again.
-		o := since.Ownerships[c.PartitionID]
+		o := since.Ownerships.Get(c.PartitionID)
 		_, isMember := since.Members[o.OwnerID]
 		mayTakeAway := options.TakeAway && isMember
 		if o.OwnerID != "" && !mayTakeAway {
@@ -182,8 +182,8 @@ func (s *Store) rewriteSome(
 			target:        c,
 			finished:      target.Finished,
 			attempts:      target.Attempts,
-			owner:         since.Ownerships[c.PartitionID],
-			overwrites:    options.Overwrite && since.Ownerships[c.PartitionID].OwnerID != "",
+			owner:         since.Ownerships.Get(c.PartitionID),
+			overwrites:    options.Overwrite && since.Ownerships.Get(c.PartitionID).OwnerID != "",
 			writeID:       s.Session.NewID(),
 			ownershipKey:  s.Session.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
 			checkpointKey: s.Session.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),

@@ -133,7 +133,7 @@ func TestRewriteCheckpoints_RejectsOutdatedSnapshot(t *testing.T) {
 	require.ErrorContains(t, err, `partition "0" no longer has its owner`)
 
 	looked = r.read()
-	require.Empty(t, looked.Ownerships)
+	require.Zero(t, looked.Ownerships.Len())
 	claimed := claimAll(t, r.owner, harness.Claims(r.group, "a", []string{"1"}))
 	err = r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(2, 1), r.at(1, 1)}, nil)
 	require.ErrorIs(t, err, tenure.ErrCheckpointConflict)
@@ -153,7 +153,7 @@ func TestRewriteCheckpoints_RejectsSDKOwnedPartition(t *testing.T) {
 	r := newRewriting(t, 3)
 	claimAll(t, r.owner, harness.Claims(r.group, "a-processor", []string{"1"}))
 	looked := r.read()
-	require.Len(t, looked.Ownerships, 2)
+	require.Equal(t, 2, looked.Ownerships.Len())
 	wanted := []tenure.Checkpoint{r.at(0, 1), r.at(1, 1)}
 	err := r.looking.RewriteCheckpoints(harness.Context(t), looked, wanted, &RewriteOptions{TakeAway: true})
 	require.ErrorIs(t, err, ErrOwned)

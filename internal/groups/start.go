@@ -20,7 +20,7 @@ import (
 func (s *Snapshot) IsNew() bool {
 	// A corrupt record may be a checkpoint or the list. An empty list belongs to a group whose partitions have all left.
 	isReadable := len(s.Corrupt) == 0 && s.LaterFormat == nil
-	hasRun := len(s.Checkpoints) > 0 || s.Controls.Partitions != nil || s.Controls.Loss != nil
+	hasRun := s.Checkpoints.Len() > 0 || s.Controls.Partitions != nil || s.Controls.Loss != nil
 
 	return isReadable && !hasRun
 }

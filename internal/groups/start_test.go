@@ -53,7 +53,7 @@ func TestStart_RejectsGroupThatHasStarted(t *testing.T) {
 	// A current snapshot does not help.
 	now, err := d.Read(ctx, d.group)
 	require.NoError(t, err)
-	require.Empty(t, now.Checkpoints)
+	require.Zero(t, now.Checkpoints.Len())
 	require.ErrorIs(t, d.Start(ctx, now, firstRecords(now, 2)), tenure.ErrCheckpointConflict)
 }
 

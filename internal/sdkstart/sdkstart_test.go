@@ -70,7 +70,7 @@ func (f *fixture) checkpoints() map[string]int64 {
 	require.NoError(f.t, err)
 
 	numbers := make(map[string]int64)
-	for id, c := range seen.Checkpoints {
+	for id, c := range seen.Checkpoints.All() {
 		numbers[id] = c.Position.SequenceNumber()
 	}
 

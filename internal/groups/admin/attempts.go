@@ -48,7 +48,7 @@ func EndDelay(ctx context.Context, s *groups.Store, since *groups.Snapshot, part
 
 	_, err = s.Session.CommitEach(ctx, "attempts", []txn.Cond{{
 		If:   []clientv3.Cmp{txn.Unchanged(key, stored.ModRevision)},
-		Then: append(ops, s.AlertOwners([]tenure.Ownership{since.Ownerships[part]})...),
+		Then: append(ops, s.AlertOwners([]tenure.Ownership{since.Ownerships.Get(part)})...),
 	}})
 
 	// If the compare has failed, an attempt has begun, so the delay has ended either way.

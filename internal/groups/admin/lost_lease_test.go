@@ -88,7 +88,7 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 
 	// Owners that are not members are detected, even though their old records still exist.
 	claimAll(t, copied, []tenure.Ownership{{
-		Group: group, PartitionID: "2", OwnerID: "a", ETag: mirror.Snapshot().Ownerships["2"].ETag,
+		Group: group, PartitionID: "2", OwnerID: "a", ETag: mirror.Snapshot().Ownerships.Get("2").ETag,
 	}})
 	require.NoError(t, copied.AwaitUnowned(ctx, group, []string{"2"}, nil, func(string, string) {}))
 	awaitMirror(t, mirror, func(s *groups.Snapshot) bool { return len(s.Controls.Consumers) == 1 })

@@ -24,6 +24,15 @@ type decoded struct {
 	err  error
 }
 
+// IsEmpty reports whether there is neither a head nor a page.
+func (r *Records) IsEmpty() bool { return r.Head == nil && len(r.pages) == 0 }
+
+// IsValidPage reports whether page n exists, and can be decoded.
+func (r *Records) IsValidPage(n int) bool {
+	page, exists := r.pages[n]
+	return exists && page.err == nil
+}
+
 // PutPage adds or replaces the record of page n. If kv is nil, it deletes the page.
 func (r *Records) PutPage(n int, kv *mvccpb.KeyValue) {
 	if kv == nil {

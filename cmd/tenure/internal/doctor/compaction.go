@@ -35,7 +35,7 @@ func (e *examination) sample(ctx context.Context, previous cluster.Sample) (s cl
 	defer cancel()
 
 	s, err = cluster.TakeSample(bounded, e.Client, e.Prefix+"/", all, previous)
-	owned = slices.ContainsFunc(all, func(group *groups.Snapshot) bool { return len(group.Ownerships) > 0 })
+	owned = slices.ContainsFunc(all, func(group *groups.Snapshot) bool { return group.Ownerships.Len() > 0 })
 
 	return s, owned, err
 }

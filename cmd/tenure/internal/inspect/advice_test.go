@@ -50,12 +50,12 @@ func findingOfMany(t *testing.T, n int, failure groups.Failure) Finding {
 
 	s := failingOn(failure)
 	for i := range n {
-		s.Ownerships[strconv.Itoa(i)] = tenure.Ownership{OwnerID: "b"}
+		s.Ownerships.Put(strconv.Itoa(i), tenure.Ownership{OwnerID: "b"})
 		s.Failures[strconv.Itoa(i)] = failure
 	}
 
 	v := New(s)
-	found := v.partitionFindings(v.Partitions, nil, time.Now(), false)
+	found := v.partitionFindings(v.Partitions(), nil, time.Now(), false)
 	require.Len(t, found, 1)
 
 	return found[0]
@@ -96,12 +96,12 @@ func TestFindings_MentionNoEventsForHandlerWithoutThem(t *testing.T) {
 	s := failingOn(groups.Failure{OwnerID: "b", Count: 2, Error: "no database"})
 	v := New(s)
 	require.Equal(t, "[To retry immediately:\n  tenure partition retry local/orders/billing 7]",
-		fmt.Sprint(v.Of(v.Partitions[0], time.Now())[0].Do))
+		fmt.Sprint(v.Of(v.at(0), time.Now())[0].Do))
 
 	// With a checkpoint, it may have events, but we cannot tell what becomes of them.
-	s.Checkpoints = map[string]tenure.Checkpoint{"7": {Position: tenure.At(41)}}
+	s.Checkpoints = groups.TableOf(map[string]tenure.Checkpoint{"7": {Position: tenure.At(41)}})
 	v = New(s)
-	do := fmt.Sprint(v.Of(v.Partitions[0], time.Now())[0].Do)
+	do := fmt.Sprint(v.Of(v.at(0), time.Now())[0].Do)
 	require.Contains(t, do, "tenure event skip --help")
 	require.NotContains(t, do, "not lost")
 }
@@ -123,11 +123,11 @@ func TestUnknown_DependsOnCheckpointsAndStream(t *testing.T) {
 	// A group without checkpoints may have no stream to lag behind.
 	require.Empty(t, shown())
 
-	s.Checkpoints = map[string]tenure.Checkpoint{"7": {Position: tenure.At(41)}}
+	s.Checkpoints = groups.TableOf(map[string]tenure.Checkpoint{"7": {Position: tenure.At(41)}})
 	require.Equal(t, "Lag: unknown.", shown())
 
 	// The command can ask an event hub, even about a group that has never checkpointed.
-	s.Checkpoints = nil
+	s.Checkpoints = groups.Table[tenure.Checkpoint]{}
 	s.Group.Namespace = "ns.servicebus.windows.net"
 	require.Equal(t, "Lag: unknown. To ask the event hub:\n"+
 		"  tenure partition list ns.servicebus.windows.net/orders/billing --source eventhubs", shown())
@@ -138,11 +138,11 @@ func TestPage_ReportsMoveOnlyFromAnotherOwner(t *testing.T) {
 
 	shown := func(o tenure.Ownership) string {
 		s := failingOn(groups.Failure{})
-		s.Ownerships["7"] = o
+		s.Ownerships.Put("7", o)
 		v := New(s)
 
 		var page Page
-		page.Partition(v, v.Partitions[0], time.Now())
+		page.Partition(v, v.at(0), time.Now())
 
 		return page.String()
 	}

@@ -1,53 +1,58 @@
 package inspect
 
 import (
+	"maps"
 	"time"
 
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// writeTimes records when each partition's checkpoint was written. It uses the local clock where possible, because the
-// writer's may be wrong. It is nil before the first snapshot.
-type writeTimes map[string]writeTime
+// writeTimes records when checkpoints were written, by partition. It uses the local clock where possible, because the
+// writer's may be wrong. It has no entry for a checkpoint whose own time is all that is known. The zero value is ready to
+// use.
+type writeTimes map[string]time.Time
 
-type writeTime struct {
-	revision int64
-	at       time.Time // zero if it is unknown
-}
+// add adds the group's next snapshot. before is the previous one, or nil.
+func (w *writeTimes) add(before, s *groups.Snapshot, now time.Time) {
+	isFirst := before == nil
+	if isFirst {
+		*w = make(writeTimes)
+		before = new(groups.Snapshot)
+	}
 
-// next returns the times updated with the group's next snapshot.
-func (w writeTimes) next(s *groups.Snapshot, now time.Time) writeTimes {
-	next := make(writeTimes, len(s.Written))
-	for id, revision := range s.Written {
-		was := w[id]
-		stated := s.Checkpoints[id].LastModifiedTime
+	for id := range s.Checkpoints.ChangedSince(before.Checkpoints) {
+		c, exists := s.Checkpoints.Lookup(id)
+		revision := s.Written[id]
 
-		at := now
 		switch {
-		case revision == was.revision:
-			at = was.at
-		case w != nil && revision > was.revision:
+		case !exists:
+			delete(*w, id)
+		case !isFirst && revision == before.Written[id]:
+		case !isFirst && revision > before.Written[id]:
 			// It has changed since the previous snapshot.
-		case stated.Before(now):
+			(*w)[id] = now
+		case c.LastModifiedTime.Before(now):
 			// It is older than the first snapshot, or etcd was restored.
-			at = stated
+			delete(*w, id)
+		default:
+			(*w)[id] = now
 		}
-
-		next[id] = writeTime{revision: revision, at: at}
 	}
-
-	return next
 }
 
-// CheckpointAges returns the time since each checkpoint was written, by partition. If the history has not seen a
-// checkpoint change, its age relies on the writer's clock.
-func (h *History) CheckpointAges(now time.Time) map[string]time.Duration {
-	ages := make(map[string]time.Duration, len(h.written))
-	for id, written := range h.written {
-		if !written.at.IsZero() {
-			ages[id] = max(0, now.Sub(written.at))
-		}
-	}
+// CheckpointAges returns a function that returns the time since a partition's checkpoint was written, if that is known.
+// If the history has not seen the checkpoint change, its age relies on the writer's clock. The function may be called
+// while the history changes.
+func (h *History) CheckpointAges(now time.Time) func(partition string) (age time.Duration, known bool) {
+	seen := maps.Clone(h.written)
+	checkpoints := h.last.Checkpoints
 
-	return ages
+	return func(id string) (time.Duration, bool) {
+		at, wasSeen := seen[id]
+		if !wasSeen {
+			at = checkpoints.Get(id).LastModifiedTime
+		}
+
+		return max(0, now.Sub(at)), !at.IsZero()
+	}
 }

@@ -16,7 +16,7 @@ func TestChanges_ReportHowMemberLeft(t *testing.T) {
 	t.Parallel()
 	of := func(m groups.MemberRecord) *groups.Snapshot {
 		return &groups.Snapshot{
-			Members: map[string]groups.MemberRecord{"a": m}, Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a"}},
+			Members: map[string]groups.MemberRecord{"a": m}, Ownerships: groups.TableOf(map[string]tenure.Ownership{"0": {OwnerID: "a"}}),
 		}
 	}
 	gone := func(m groups.MemberRecord) *groups.Snapshot {
@@ -42,7 +42,7 @@ func TestChanges_ReportHowMemberLeft(t *testing.T) {
 func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 	t.Parallel()
 	members := map[string]groups.MemberRecord{"a": {OwnerID: "a"}}
-	owned := map[string]tenure.Ownership{"0": {OwnerID: "a"}}
+	owned := groups.TableOf(map[string]tenure.Ownership{"0": {OwnerID: "a"}})
 	failures := func(count int) map[string]groups.Failure {
 		return map[string]groups.Failure{"0": {OwnerID: "a", Count: count, Error: "no database"}}
 	}
@@ -73,51 +73,10 @@ func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 
 func TestChanges_HandoverNamesFormerOwnerOnce(t *testing.T) {
 	t.Parallel()
-	after := &groups.Snapshot{Ownerships: map[string]tenure.Ownership{
+	after := &groups.Snapshot{Ownerships: groups.TableOf(map[string]tenure.Ownership{
 		"0": {OwnerID: "b", PreviousOwner: "a", Reason: "reassigned from a: member b has joined"},
-	}}
+	})}
 	for _, before := range []*groups.Snapshot{ownedBy("a"), ownedBy()} {
 		require.Equal(t, "a -> b: member b has joined", PartitionChanges(before, after, Names{}, time.Now())[0].Text)
 	}
-}
-
-// The monitor keeps only the latest of a large job's done parts.
-func TestChanges_IgnorePartThatIsOmitted(t *testing.T) {
-	t.Parallel()
-
-	withDone := func(id string) *groups.Snapshot {
-		return &groups.Snapshot{
-			Controls: groups.Controls{Kind: groups.Job, Partitions: []string{id}, Finished: map[string]groups.Control{id: {}}},
-			Written:  map[string]int64{id: 1},
-			Omitted:  groups.Omitted{Parts: 1},
-		}
-	}
-
-	changes := PartitionChanges(withDone("a"), withDone("b"), Names{}, time.Now())
-	require.Len(t, changes, 1)
-	require.Equal(t, "b is done", changes[0].Partition+" "+changes[0].Text)
-}
-
-// A part that the previous snapshot omitted has changed only if it has run since.
-func TestChanges_IgnoreInactivePartThatIsNoLongerOmitted(t *testing.T) {
-	t.Parallel()
-
-	before := &groups.Snapshot{Revision: 10, Omitted: groups.Omitted{Parts: 4}}
-	after := &groups.Snapshot{
-		Revision: 20,
-		Written:  map[string]int64{"done before": 5, "done since": 15},
-		Controls: groups.Controls{
-			Kind:       groups.Job,
-			Partitions: []string{"done before", "done since", "failed", "paused"},
-			Finished:   map[string]groups.Control{"done before": {}, "done since": {}, "failed": {Failed: true}},
-			Paused:     map[string]groups.Control{"paused": {SetBy: "ann"}},
-		},
-	}
-
-	var changed []string
-	for _, change := range PartitionChanges(before, after, Names{}, time.Now()) {
-		changed = append(changed, change.Partition)
-	}
-
-	require.Equal(t, []string{"done since", "failed"}, changed)
 }

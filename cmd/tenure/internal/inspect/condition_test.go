@@ -16,7 +16,7 @@ func failingOn(failure groups.Failure) *groups.Snapshot {
 	s := &groups.Snapshot{
 		Group:      tenure.NewGroup("orders", "billing"),
 		Members:    map[string]groups.MemberRecord{"b": {OwnerID: "b"}},
-		Ownerships: map[string]tenure.Ownership{"7": {OwnerID: "b"}},
+		Ownerships: groups.TableOf(map[string]tenure.Ownership{"7": {OwnerID: "b"}}),
 		Failures:   map[string]groups.Failure{"7": failure},
 	}
 	s.Controls.Partitions = []string{"7"}
@@ -28,10 +28,10 @@ func TestCondition_StoredFailureIsNoProgress(t *testing.T) {
 	s := failingOn(groups.Failure{OwnerID: "a", Count: 5, SequenceNumber: new(int64(42))})
 
 	for retries, want := range map[string]string{"42,attempts=6": Failing, "57,attempts=1": "", "": ""} {
-		s.Checkpoints = map[string]tenure.Checkpoint{
+		s.Checkpoints = groups.TableOf(map[string]tenure.Checkpoint{
 			"7": {OwnerID: "b", LastModifiedTime: time.Now(), State: tenure.CheckpointState{Retries: retries}},
-		}
-		require.Equal(t, want, New(s).Partitions[0].Condition.State, retries)
+		})
+		require.Equal(t, want, New(s).at(0).Condition.State, retries)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestCondition_NamesLimitAndDelay(t *testing.T) {
 			OwnerID: "b", SequenceNumber: new(int64(42)), RetryAt: now.Add(delay), Limit: groups.LimitBufferBytes, Key: "m0",
 		}))
 
-		findings := v.Of(v.Partitions[0], now)
+		findings := v.Of(v.at(0), now)
 		require.Len(t, findings, 2)
 		require.Equal(t, want, findings[0].Do[0].String())
 		require.Contains(t, findings[1].What, `key "m0"`)
@@ -61,7 +61,7 @@ func TestCondition_PromisesNoSafetyWhileEventsExpire(t *testing.T) {
 	v := New(failingOn(groups.Failure{OwnerID: "b", Count: 1, SequenceNumber: new(int64(42))}))
 	v.markExpiring(map[string]bool{"7": true})
 
-	findings := fmt.Sprint(v.Of(v.Partitions[0], time.Now()))
+	findings := fmt.Sprint(v.Of(v.at(0), time.Now()))
 	require.Contains(t, findings, "To retry immediately")
 	require.NotContains(t, findings, "not lost")
 }
@@ -71,18 +71,18 @@ func TestCondition_SlowKeyIsNoFailure(t *testing.T) {
 	s := failingOn(groups.Failure{OwnerID: "b", Limit: groups.LimitSkew, Key: "m0"})
 
 	v := New(s)
-	require.Equal(t, "slow, all keys wait", v.Partitions[0].State)
+	require.Equal(t, "slow, all keys wait", v.at(0).State)
 	require.Zero(t, v.Summary.Failing)
-	require.False(t, v.Partitions[0].NeedsAttention)
+	require.False(t, v.at(0).NeedsAttention)
 
-	findings := v.Of(v.Partitions[0], time.Now())
+	findings := v.Of(v.at(0), time.Now())
 	require.Len(t, findings, 1)
 	require.Equal(t, Warning, findings[0].Severity)
 	require.Contains(t, findings[0].What, `partition 7 is holding back all keys for key "m0"`)
 
 	// Unlike a failure, it does not follow the partition to its next owner.
-	s.Ownerships["7"] = tenure.Ownership{OwnerID: "c"}
-	require.Empty(t, New(s).Partitions[0].Condition)
+	s.Ownerships.Put("7", tenure.Ownership{OwnerID: "c"})
+	require.Empty(t, New(s).at(0).Condition)
 }
 
 func TestCondition_UndecodableEventHasNoKey(t *testing.T) {
@@ -91,7 +91,7 @@ func TestCondition_UndecodableEventHasNoKey(t *testing.T) {
 		OwnerID: "b", Count: 2, SequenceNumber: new(int64(42)), Limit: groups.LimitUndecodable,
 	}))
 
-	findings := v.Of(v.Partitions[0], time.Now())
+	findings := v.Of(v.at(0), time.Now())
 	require.Len(t, findings, 2)
 	require.Contains(t, findings[1].What, "holding back all keys for event 42")
 	require.Contains(t, fmt.Sprint(findings[0].Do), "tenure event skip local/orders/billing 7 42")
@@ -107,7 +107,7 @@ func TestCondition_HandlerIgnoresItsContext(t *testing.T) {
 	s.Planner.OwnerID = "b"
 
 	v := New(s)
-	require.Equal(t, "FAILING", v.Partitions[0].State)
+	require.Equal(t, "FAILING", v.at(0).State)
 
 	// Neither a release nor a stall limit would help.
 	require.Equal(t, []Finding{{

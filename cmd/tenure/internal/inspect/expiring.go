@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"cmp"
+	"maps"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -97,7 +98,7 @@ func (h *History) AddRetention(all map[string]Retention, now time.Time) {
 	}
 
 	for id, retained := range all {
-		c := h.last.Checkpoints[id]
+		c := h.last.Checkpoints.Get(id)
 		if !isAtRisk(c, retained) {
 			delete(h.expiries, id)
 			continue
@@ -116,7 +117,7 @@ func (h *History) AddRetention(all map[string]Retention, now time.Time) {
 		}
 
 		e.followStop(isStopped(h.last, id), now)
-		e.followExits(h.last.Ownerships[id].OwnerID == "", now)
+		e.followExits(h.last.Ownerships.Get(id).OwnerID == "", now)
 		e.observe(c.Position.SequenceNumber(), retained.Dropped, now)
 	}
 }
@@ -138,7 +139,7 @@ func isReset(c tenure.Checkpoint) bool { return c.State.Reset || c.Position.Sequ
 // count, because a worker that keeps up is reported as slow if it checkpoints by count.
 func isStopped(s *groups.Snapshot, id string) bool {
 	failure := s.Failures[id]
-	return s.Ownerships[id].OwnerID == "" || failure.Count > 0 || !failure.RetryAt.IsZero()
+	return s.Ownerships.Get(id).OwnerID == "" || failure.Count > 0 || !failure.RetryAt.IsZero()
 }
 
 func newExpiry(c tenure.Checkpoint, retained Retention) *expiry {
@@ -239,18 +240,19 @@ func (h *History) expiring(now time.Time) map[string]bool {
 	return all
 }
 
-// markExpiring marks partitions of a view that is not shared yet.
+// markExpiring marks partitions of a view that is not shared yet. It keeps the map.
 func (v *View) markExpiring(ids map[string]bool) {
-	for i := range v.Partitions {
-		if p := &v.Partitions[i]; ids[p.ID] && !p.Condition.HasEnded() {
-			p.IsExpiring = true
-			v.Summary.Expiring++
-		}
-	}
+	maps.DeleteFunc(ids, func(id string, _ bool) bool {
+		r := v.rowOf(id)
+		return r == nil || r.hasEnded()
+	})
+
+	v.expiring = ids
+	v.Summary.Expiring = len(ids)
 
 	if v.Summary.Expiring > 0 {
 		// Their rates are unknown, and the sum of the others could make a busy fleet look stopped.
 		v.Rate = UnknownRate
-		v.setStates()
+		v.Summary.NeedsAttention = true
 	}
 }

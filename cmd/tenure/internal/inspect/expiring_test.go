@@ -38,7 +38,7 @@ func (r reading) isEverExpiring(interval int64) bool {
 		s := groups.NewSnapshot(tenure.NewGroup("orders", "billing"), minute)
 
 		if r.restsOf == 0 || minute/hour%r.restsOf == 0 {
-			s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
+			s.Ownerships.Put("0", tenure.Ownership{OwnerID: "a"})
 			from := max(position, retained.Dropped)
 			position = min(from+r.speed, retained.Last)
 			handled += position - from
@@ -50,7 +50,7 @@ func (r reading) isEverExpiring(interval int64) bool {
 		}
 
 		now := time.Unix(60*minute, 0)
-		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(checkpoint)}
+		s.Checkpoints.Put("0", tenure.Checkpoint{PartitionID: "0", Position: tenure.At(checkpoint)})
 		h.Add(s, now)
 		h.AddRetention(map[string]Retention{"0": retained}, now)
 
@@ -91,8 +91,8 @@ func TestExpiring_MakesRateOfGroupUnknown(t *testing.T) {
 	// For 12 minutes, partition 0 advances but keeps being overtaken. Partition 1 is idle.
 	for second := range int64(12 * 60) {
 		s := groups.NewSnapshot(tenure.NewGroup("orders", "billing"), second)
-		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(second)}
-		s.Checkpoints["1"] = tenure.Checkpoint{PartitionID: "1", Position: tenure.At(7)}
+		s.Checkpoints.Put("0", tenure.Checkpoint{PartitionID: "0", Position: tenure.At(second)})
+		s.Checkpoints.Put("1", tenure.Checkpoint{PartitionID: "1", Position: tenure.At(7)})
 
 		now := time.Unix(second, 0)
 		h.Add(s, now)
@@ -127,7 +127,7 @@ func firstExpiring(interval int64, fill func(s *groups.Snapshot, minute int64)) 
 
 func TestExpiring_StandingCheckpointNeedsLastingStop(t *testing.T) {
 	t.Parallel()
-	exits := func(s *groups.Snapshot) { delete(s.Ownerships, "0") }
+	exits := func(s *groups.Snapshot) { s.Ownerships.Delete("0") }
 	reports := func(f groups.Failure) func(*groups.Snapshot) {
 		f.OwnerID = "a"
 		return func(s *groups.Snapshot) { s.Failures["0"] = f }
@@ -146,8 +146,8 @@ func TestExpiring_StandingCheckpointNeedsLastingStop(t *testing.T) {
 		"restarts each hour":  {exits, 60, false},
 	} {
 		fill := func(s *groups.Snapshot, minute int64) {
-			s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
-			s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1000)}
+			s.Ownerships.Put("0", tenure.Ownership{OwnerID: "a"})
+			s.Checkpoints.Put("0", tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1000)})
 			if minute%test.every == 0 {
 				test.fault(s)
 			}
@@ -180,7 +180,7 @@ func TestExpiring_AfterResetWithoutFleet(t *testing.T) {
 		"expired, paused":  {tenure.At(5), paused, 11},
 	} {
 		assert.Equal(t, test.minute, firstExpiring(1, func(s *groups.Snapshot, _ int64) {
-			s.Checkpoints["0"] = resetTo(test.to)
+			s.Checkpoints.Put("0", resetTo(test.to))
 			s.Controls.Paused = test.pauses
 		}), name)
 	}
@@ -191,10 +191,10 @@ func TestExpiring_NotAtFirstCheckpointAfterReset(t *testing.T) {
 
 	// A client starts near the oldest event and gains on the hub, but stores no checkpoint for half an hour.
 	assert.Negative(t, firstExpiring(1, func(s *groups.Snapshot, minute int64) {
-		s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
-		s.Checkpoints["0"] = resetTo(tenure.At(1005))
+		s.Ownerships.Put("0", tenure.Ownership{OwnerID: "a"})
+		s.Checkpoints.Put("0", resetTo(tenure.At(1005)))
 		if minute >= 30 {
-			s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1005 + minute*3/2)}
+			s.Checkpoints.Put("0", tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1005 + minute*3/2)})
 		}
 	}))
 }
@@ -204,16 +204,16 @@ func TestExpiring_AfterStartAtEarliestWithoutFleet(t *testing.T) {
 	t.Parallel()
 
 	assert.EqualValues(t, 371, firstExpiring(1, func(s *groups.Snapshot, _ int64) {
-		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: record.BeforeFirst()}
+		s.Checkpoints.Put("0", tenure.Checkpoint{PartitionID: "0", Position: record.BeforeFirst()})
 	}))
 }
 
 // withExits describes a client whose checkpoint stands still, and that is down in some minutes.
 func withExits(isDown func(minute int64) bool) func(*groups.Snapshot, int64) {
 	return func(s *groups.Snapshot, minute int64) {
-		s.Checkpoints["0"] = tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1000)}
+		s.Checkpoints.Put("0", tenure.Checkpoint{PartitionID: "0", Position: tenure.At(1000)})
 		if !isDown(minute) {
-			s.Ownerships["0"] = tenure.Ownership{OwnerID: "a"}
+			s.Ownerships.Put("0", tenure.Ownership{OwnerID: "a"})
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -26,21 +28,40 @@ func (l *Load) Text() string {
 	return fmt.Sprintf("%.0f%%", 100*l.Share)
 }
 
-// addLoads adds the loads of partitions and members, unless too few events arrive to compare them.
+// arrivalsOf returns the arrivals of a partition with this checkpoint, or nil if they are unknown or do not count.
+func arrivalsOf(s *groups.Snapshot, id string, c tenure.Checkpoint) *int64 {
+	if c.State.Arrivals == nil || s.Controls.Has(id, groups.Pause, groups.Finished) {
+		return nil
+	}
+
+	return c.State.Arrivals
+}
+
+// loadOf returns the load of a partition with this checkpoint, or nil.
+func (v *View) loadOf(id string, c tenure.Checkpoint) *Load {
+	n := arrivalsOf(v.Snapshot, id, c)
+	if n == nil || v.totalArrivals == 0 {
+		return nil
+	}
+
+	return &Load{Arrivals: *n, Share: round(float64(*n) / v.totalArrivals * float64(len(v.Snapshot.Members)))}
+}
+
+// addLoads gives partitions and members their loads, unless too few events arrive to compare them.
 func (v *View) addLoads() {
 	s := v.Snapshot
 
+	// A snapshot of some partitions does not have the total.
+	if s.Only != nil {
+		return
+	}
+
 	sum := 0.0
-	arrivals := make(map[string]int64)
 	byMember := make(map[string]int64)
-	for id, c := range s.Checkpoints {
-		_, paused := s.Controls.Paused[id]
-		_, finished := s.Controls.Finished[id]
-		isActive := !paused && !finished
-		if isActive && c.State.Arrivals != nil {
-			arrivals[id] = *c.State.Arrivals
-			byMember[s.Ownerships[id].OwnerID] += *c.State.Arrivals
-			sum += float64(*c.State.Arrivals)
+	for id, c := range s.Checkpoints.All() {
+		if n := arrivalsOf(s, id, c); n != nil {
+			byMember[s.Ownerships.Get(id).OwnerID] += *n
+			sum += float64(*n)
 		}
 	}
 
@@ -54,11 +75,7 @@ func (v *View) addLoads() {
 		return
 	}
 
-	for i := range v.Partitions {
-		if n, known := arrivals[v.Partitions[i].ID]; known {
-			v.Partitions[i].Load = &Load{Arrivals: n, Share: round(float64(n) / sum * members)}
-		}
-	}
+	v.totalArrivals = sum
 
 	for i := range v.Members {
 		// SDK clients and absent members have no weight.

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,25 +25,25 @@ func TestMeasure_ReplacesPublishedLag(t *testing.T) {
 	s.LagReports = map[string]groups.LagReport{"a": {Lags: map[string]groups.Lag{"0": {}, "1": {Events: 5}}}}
 
 	// Only partition 1 has a recent checkpoint.
-	s.Checkpoints = map[string]tenure.Checkpoint{"1": {OwnerID: "a"}}
+	s.Checkpoints = groups.TableOf(map[string]tenure.Checkpoint{"1": {OwnerID: "a"}})
 	s.Written = map[string]int64{"1": 9}
 	s.Past.Revision = 8
 
 	published := New(s)
-	require.Empty(t, published.Partitions[0].State)
+	require.Empty(t, published.at(0).State)
 	require.Equal(t, int64(5), published.Lag)
 
 	measured := published.Measure(map[string]*int64{"0": new(int64(3)), "1": new(int64(4))}, nil)
-	require.Equal(t, Quiet, measured.Partitions[0].State)
+	require.Equal(t, Quiet, measured.at(0).State)
 	require.Equal(t, int64(7), measured.Lag)
 }
 
 func TestWithUnread_AddsOnlyUnrecordedPartitionsWithEvents(t *testing.T) {
 	// A fleet has stopped with a backlog in partition 0. Its hub has gained two partitions, of which one has events.
-	s := &groups.Snapshot{Checkpoints: map[string]tenure.Checkpoint{"0": {Position: tenure.At(4)}}}
+	s := &groups.Snapshot{Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": {Position: tenure.At(4)}})}
 	lags := map[string]*int64{"0": new(int64(3)), "1": new(int64(0)), "2": new(int64(5))}
 
-	all := newUnmeasured(s).withUnread(lags).Partitions
+	all := slices.Collect(newUnmeasured(s).withUnread(lags).Partitions())
 	require.Len(t, all, 2)
 	require.False(t, all[0].isUnread)
 	require.Equal(t, "2", all[1].ID)

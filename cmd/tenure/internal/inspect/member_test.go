@@ -16,18 +16,17 @@ import (
 // groupOwnedBy returns a group with the members a and b, in which partition i is owned by owners[i].
 func groupOwnedBy(owners ...string) *groups.Snapshot {
 	s := &groups.Snapshot{
-		Group:      tenure.NewGroup("orders", "$default"),
-		Members:    map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
-		Planner:    groups.PlannerRecord{OwnerID: "a"},
-		Ownerships: make(map[string]tenure.Ownership),
-		Failures:   make(map[string]groups.Failure),
+		Group:    tenure.NewGroup("orders", "$default"),
+		Members:  map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
+		Planner:  groups.PlannerRecord{OwnerID: "a"},
+		Failures: make(map[string]groups.Failure),
 	}
 	s.Assignments = map[string]groups.Assignment{"a": {}, "b": {}}
 
 	for i, owner := range owners {
 		id := strconv.Itoa(i)
 		s.Controls.Partitions = append(s.Controls.Partitions, id)
-		s.Ownerships[id] = tenure.Ownership{PartitionID: id, OwnerID: owner}
+		s.Ownerships.Put(id, tenure.Ownership{PartitionID: id, OwnerID: owner})
 	}
 
 	return s
@@ -35,12 +34,12 @@ func groupOwnedBy(owners ...string) *groups.Snapshot {
 
 func failOnOwner(s *groups.Snapshot, partitions ...string) {
 	for _, id := range partitions {
-		s.Failures[id] = groups.Failure{OwnerID: s.Ownerships[id].OwnerID, Count: 3, Error: "no database"}
+		s.Failures[id] = groups.Failure{OwnerID: s.Ownerships.Get(id).OwnerID, Count: 3, Error: "no database"}
 	}
 }
 
 func suspectsOf(s *groups.Snapshot) []string {
-	suspects := lists.Filter(Members(s), func(m MemberView) bool { return m.Suspect })
+	suspects := lists.Filter(New(s).Members, func(m MemberView) bool { return m.Suspect })
 	return lists.Map(suspects, func(m MemberView) string { return m.OwnerID })
 }
 
@@ -98,9 +97,9 @@ func TestSuspect_OwnsLastPartsOfJob(t *testing.T) {
 
 	// It has finished the other part.
 	s.Controls.Finished = control("1", "")
-	s.Checkpoints = map[string]tenure.Checkpoint{
+	s.Checkpoints = groups.TableOf(map[string]tenure.Checkpoint{
 		"1": {PartitionID: "1", OwnerID: "b", State: tenure.CheckpointState{Finished: true}},
-	}
+	})
 	require.Equal(t, []string{"a"}, suspectsOf(s))
 }
 
@@ -111,7 +110,7 @@ func TestMemberView_ShowsCheckBesideControls(t *testing.T) {
 	s.Members["a"] = groups.MemberRecord{OwnerID: "a", Health: groups.Failing, CheckError: "no database\ndetails"}
 	s.Controls.Cordoned = control("a", "")
 
-	a := Members(s)[0]
+	a := New(s).Members[0]
 	require.Equal(t, "check failing, cordoned", a.StateWords())
 	require.Equal(t, "no database", a.why())
 }

@@ -13,9 +13,9 @@ import (
 )
 
 func ownedBy(ids ...string) *groups.Snapshot {
-	s := &groups.Snapshot{Ownerships: make(map[string]tenure.Ownership)}
+	s := &groups.Snapshot{}
 	for i, id := range ids {
-		s.Ownerships[strconv.Itoa(i)] = tenure.Ownership{OwnerID: id}
+		s.Ownerships.Put(strconv.Itoa(i), tenure.Ownership{OwnerID: id})
 	}
 	return s
 }
@@ -44,7 +44,7 @@ func TestNames_ShortenedDespiteFormerOwners(t *testing.T) {
 	t.Parallel()
 	const old, first, second = "billing-5c6b7d8f9-aaaaa", "billing-7d9f8b6c54-x2k4p", "billing-7d9f8b6c54-x9zzq"
 	s := ownedBy(first, second)
-	s.Ownerships["0"] = tenure.Ownership{OwnerID: first, PreviousOwner: old}
+	s.Ownerships.Put("0", tenure.Ownership{OwnerID: first, PreviousOwner: old})
 	require.Equal(t, []string{"…5c6b7d8f9-aaaaa", "…x2k4p", first + "2"},
 		lists.Map([]string{old, first, first + "2"}, ShortNames(s).Of))
 	require.Equal(t, []string{first}, Near("…x2k4p", []string{old, first, second}))
@@ -53,10 +53,10 @@ func TestNames_ShortenedDespiteFormerOwners(t *testing.T) {
 func TestNames_SDKClientsUseHostName(t *testing.T) {
 	t.Parallel()
 	const first, second = "2f1c3a90-1111-4222-8333-444455556666", "9be07d12-1111-4222-8333-444455556666"
-	s := &groups.Snapshot{Ownerships: map[string]tenure.Ownership{
+	s := &groups.Snapshot{Ownerships: groups.TableOf(map[string]tenure.Ownership{
 		"0": {OwnerID: first, Host: "web-3"}, "1": {OwnerID: second, Host: "web-3"}, "2": {OwnerID: "mine", Host: "web-3"},
-	}}
+	})}
 	want := []string{"web-3/2f1c", "web-3/9be0", "mine"}
-	require.Equal(t, want, lists.Map(Members(s), MemberView.Name))
+	require.Equal(t, want, lists.Map(New(s).Members, MemberView.Name))
 	require.Equal(t, want, lists.Map(MemberNames(s), FullNames(s).Of))
 }

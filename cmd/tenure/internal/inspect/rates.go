@@ -2,7 +2,9 @@ package inspect
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -38,21 +40,27 @@ type rate struct {
 
 // add adds a group's checkpoints.
 func (r *rates) add(s *groups.Snapshot, now time.Time) {
-	before := *r
-	*r = make(rates, len(s.Checkpoints))
-	isSparse := s.IsSparse()
+	isFirst := *r == nil
+	if isFirst {
+		*r = make(rates)
+	}
 
-	for id, c := range s.Checkpoints {
-		if !c.Position.HasSequenceNumber() || isSparse {
+	isSparse := s.IsSparse()
+	maps.DeleteFunc(*r, func(id string, _ rate) bool { return !s.Checkpoints.Has(id) })
+
+	for id, c := range s.Checkpoints.All() {
+		owner := s.Ownerships.Get(id).OwnerID
+		if !c.Position.HasSequenceNumber() || isSparse || (owner == "" && hasEnded(s, id)) {
+			delete(*r, id)
 			continue
 		}
 
 		// If an operator moves a checkpoint forward, the events in between were not handled.
 		_, byMember := s.Members[c.OwnerID]
-		byOperator := c.OwnerID != "" && !byMember && s.Ownerships[id].OwnerID == ""
+		byOperator := c.OwnerID != "" && !byMember && owner == ""
 
 		position := c.Position.SequenceNumber()
-		current, known := before[id]
+		current, known := (*r)[id]
 		isRewound := position < current.position
 
 		// A checkpoint in the first snapshot may be minutes old. If the next one came a second later and we measured
@@ -61,7 +69,7 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 
 		startsOver := !known || byOperator || isRewound || isFirstChange
 		if startsOver {
-			current = rate{position: position, at: now, isNew: before != nil, perSecond: UnknownRate}
+			current = rate{position: position, at: now, isNew: !isFirst, perSecond: UnknownRate}
 		}
 
 		elapsed := now.Sub(current.at)
@@ -78,6 +86,12 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 
 		(*r)[id] = current
 	}
+}
+
+// hasEnded reports whether an unowned partition is finished or has left the list. Those can be far more than the others.
+func hasEnded(s *groups.Snapshot, id string) bool {
+	_, isInList := slices.BinarySearch(s.Controls.Partitions, id)
+	return s.Controls.Has(id, groups.Finished) || (!isInList && len(s.Members) > 0 && isListCurrent(s, id))
 }
 
 // all returns the rates of all partitions that have a checkpoint.
@@ -111,20 +125,28 @@ func PerSecond(rate float64) string {
 	return screen.Number(int(math.Round(rate)))
 }
 
-// sumRates returns the sum of the known rates, or [UnknownRate] if all are unknown.
-func sumRates(rates []float64) (sum float64) {
-	unknown := 0
-	for _, rate := range rates {
-		if rate == UnknownRate {
-			unknown++
-		} else {
-			sum += rate
-		}
+// rateSum adds up rates. The zero value has none.
+type rateSum struct {
+	sum                  float64
+	hasKnown, hasUnknown bool
+}
+
+func (s rateSum) plus(rate float64) rateSum {
+	if rate == UnknownRate {
+		s.hasUnknown = true
+	} else {
+		s.hasKnown = true
+		s.sum += rate
 	}
 
-	if unknown > 0 && unknown == len(rates) {
+	return s
+}
+
+// value returns the sum of the known rates, or [UnknownRate] if all are unknown.
+func (s rateSum) value() float64 {
+	if s.hasUnknown && !s.hasKnown {
 		return UnknownRate
 	}
 
-	return sum
+	return s.sum
 }

@@ -44,7 +44,7 @@ func of(r rates, now time.Time) float64 {
 }
 
 func checkpointAt(sequence int64) *groups.Snapshot {
-	return &groups.Snapshot{Checkpoints: map[string]tenure.Checkpoint{"0": {Position: tenure.At(sequence)}}}
+	return &groups.Snapshot{Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": {Position: tenure.At(sequence)}})}
 }
 
 // A rate is unknown until there are two checkpoints, and 0 when there are no more. After a replay it starts again.
@@ -70,13 +70,13 @@ func TestRates_UnknownIdleAndReplayed(t *testing.T) {
 	require.InDelta(t, 1000, take(75, 16_000), 1e-9, "the first checkpoint is new")
 
 	skipped := checkpointAt(90_000)
-	skipped.Checkpoints["0"] = tenure.Checkpoint{OwnerID: "ann@laptop", Position: tenure.At(90_000)}
+	skipped.Checkpoints.Put("0", tenure.Checkpoint{OwnerID: "ann@laptop", Position: tenure.At(90_000)})
 	r.add(skipped, at(80))
 	require.Negative(t, of(r, at(80)), "an operator has skipped events")
 
-	require.Zero(t, sumRates(nil))
-	require.Negative(t, sumRates([]float64{UnknownRate, UnknownRate}))
-	require.InDelta(t, 3, sumRates([]float64{UnknownRate, 1, 2}), 1e-9)
+	require.Zero(t, rateSum{}.value())
+	require.Negative(t, rateSum{}.plus(UnknownRate).plus(UnknownRate).value())
+	require.InDelta(t, 3, rateSum{}.plus(UnknownRate).plus(1).plus(2).value(), 1e-9)
 }
 
 func TestRates_NoneForSparseNumbers(t *testing.T) {

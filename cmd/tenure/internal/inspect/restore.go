@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
@@ -14,21 +15,24 @@ const restoreShown = 24 * time.Hour
 // restoreFindings returns the findings about databases that were missing events covered by the checkpoints.
 func (v *View) restoreFindings(now time.Time) (all []Finding) {
 	var rewound, missing []string
-	for _, p := range v.Partitions {
-		text := v.Snapshot.Checkpoints[p.ID].State.Ledger
+	for id, c := range v.Snapshot.Checkpoints.All() {
+		text := c.State.Ledger
 		if text == "" {
 			continue
 		}
 
 		summary, _ := ledger.Decode(text)
 		if now.Sub(summary.Rewound) < restoreShown {
-			rewound = append(rewound, p.ID)
+			rewound = append(rewound, id)
 		}
 
 		if now.Sub(summary.Missing) < restoreShown {
-			missing = append(missing, p.ID)
+			missing = append(missing, id)
 		}
 	}
+
+	slices.SortFunc(rewound, Natural)
+	slices.SortFunc(missing, Natural)
 
 	group := v.Summary.Group
 	if len(missing) > 0 {

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -18,8 +19,8 @@ func withDroppedTenant() *groups.Snapshot {
 	s.Planner.OwnerID = "a"
 	s.Controls.Partitions = []string{"acme"}
 	s.Assignments["a"] = groups.Assignment{Partitions: []string{"acme"}}
-	s.Ownerships["acme"] = tenure.Ownership{OwnerID: "a"}
-	s.Checkpoints["globex"] = tenure.Checkpoint{PartitionID: "globex"}
+	s.Ownerships.Put("acme", tenure.Ownership{OwnerID: "a"})
+	s.Checkpoints.Put("globex", tenure.Checkpoint{PartitionID: "globex"})
 
 	return s
 }
@@ -36,7 +37,7 @@ func TestFindings_AdviseDeletionOnlyIfSourcesConfirmIt(t *testing.T) {
 		"the fleet is stopped": func(s *groups.Snapshot) { clear(s.Members) },
 		"the source lists nothing": func(s *groups.Snapshot) {
 			s.Controls.Partitions = []string{}
-			clear(s.Ownerships)
+			s.Ownerships = groups.Table[tenure.Ownership]{}
 		},
 		"the source fails": func(s *groups.Snapshot) {
 			s.Members["a"] = groups.MemberRecord{OwnerID: "a", SourceFails: true}
@@ -85,20 +86,20 @@ func TestFindings_NameMemberThatListsNothing(t *testing.T) {
 	require.Equal(t, "the source of b lists none of the partitions", findingsOf(s)[0].What)
 
 	// Only b still lacks the tenant that has left the list. That does not mean that a lists it.
-	require.Equal(t, Removed, Partitions(s)[1].State)
+	require.Equal(t, Removed, New(s).at(1).State)
 }
 
 // Other tenants write checkpoints, and this one only marks that it is alive.
 func TestCondition_PollerWithStallLimitIsNotQuiet(t *testing.T) {
 	s := withDroppedTenant()
 	s.Past = groups.Past{Revision: 5, Age: time.Minute}
-	s.Ownerships["globex"] = tenure.Ownership{OwnerID: "a"}
-	s.Checkpoints["globex"] = tenure.Checkpoint{PartitionID: "globex", OwnerID: "a"}
+	s.Ownerships.Put("globex", tenure.Ownership{OwnerID: "a"})
+	s.Checkpoints.Put("globex", tenure.Checkpoint{PartitionID: "globex", OwnerID: "a"})
 	s.Written["globex"] = 9
-	require.Equal(t, Quiet, Partitions(s)[0].Condition.State)
+	require.Equal(t, Quiet, New(s).at(0).Condition.State)
 
 	s.Members["a"] = groups.MemberRecord{OwnerID: "a", StallSeconds: 30}
-	require.Empty(t, Partitions(s)[0].Condition.State)
+	require.Empty(t, New(s).at(0).Condition.State)
 }
 
 // A finding counts all abandoned partitions, but a table has only so many that lack other records.
@@ -108,9 +109,9 @@ func TestPartitions_LimitAbandonedRows(t *testing.T) {
 		s.Controls.Abandoned.Partitions = append(s.Controls.Abandoned.Partitions, fmt.Sprintf("room-%04d", i))
 	}
 
-	s.Checkpoints["room-4999"] = tenure.Checkpoint{PartitionID: "room-4999"}
+	s.Checkpoints.Put("room-4999", tenure.Checkpoint{PartitionID: "room-4999"})
 
-	all := Partitions(s)
+	all := slices.Collect(New(s).Partitions())
 	require.Len(t, all, 2+maxAbandonedRows+1)
 	require.Equal(t, Abandoned, all[len(all)-1].Condition.State)
 	require.Contains(t, fmt.Sprint(findingsOf(s)), "5,000 of 5,001 partitions have lost their last member")

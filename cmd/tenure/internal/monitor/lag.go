@@ -15,7 +15,7 @@ import (
 // lagOf returns the lag of a partition, or an error if its checkpoint cannot be decoded.
 func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	partition := ends.Partitions[id]
-	checkpoint, found := s.Checkpoints[id]
+	checkpoint, found := s.Checkpoints.Lookup(id)
 	switch {
 	case !found && inspect.IsCorrupt(s, id):
 		return 0, fmt.Errorf("the checkpoint of partition %s cannot be read", id)
@@ -82,7 +82,7 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 		}
 
 		// A checkpoint that was written after the query, and is past the end, shows that events have arrived since.
-		c := s.Checkpoints[id]
+		c := s.Checkpoints.Get(id)
 		isPastEnd := c.Position.HasSequenceNumber() && c.Position.SequenceNumber() > partition.LastEnqueuedSequenceNumber
 		isNewer := isPastEnd && s.Revision > ends.Revision && isOfHub(c.Position, ends)
 
@@ -103,7 +103,7 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 		_, blocked, _ := seqset.Decode(c.State.Ahead, record.NullableNumber(c.Position))
 		lag = max(lag-blocked, min(lag, 1))
 
-		if s.Ownerships[id].OwnerID != "" && lag > 0 {
+		if s.Ownerships.Get(id).OwnerID != "" && lag > 0 {
 			if ends.Arrived == nil {
 				return needed, errLagUnknown
 			}
@@ -125,9 +125,9 @@ func publishedDemand(v *inspect.View, of scaling) (float64, error) {
 	isSparse := s.IsSparse()
 
 	var needed float64
-	for _, p := range v.Partitions {
+	for p := range v.Active() {
 		_, paused := s.Controls.Paused[p.ID]
-		if paused || p.Condition.HasEnded() || of.failing[p.ID] {
+		if paused || of.failing[p.ID] {
 			continue
 		}
 
@@ -139,7 +139,7 @@ func publishedDemand(v *inspect.View, of scaling) (float64, error) {
 
 		// Subtract blocked events, as demandOf does, unless gaps in the sequence numbers make their count meaningless.
 		if !isSparse {
-			c := s.Checkpoints[p.ID]
+			c := s.Checkpoints.Get(p.ID)
 			_, blocked, _ := seqset.Decode(c.State.Ahead, record.NullableNumber(c.Position))
 			lag = max(lag-blocked, 0)
 		}

@@ -107,7 +107,7 @@ func TestReplicas_ByLag(t *testing.T) {
 			ends, err := endsOf(t.Context(), hub, zap.NewNop())
 			require.NoError(t, err)
 			require.Equal(t, hubStream, ends.Stream)
-			s := &groups.Snapshot{Group: hubGroup, Checkpoints: test.checkpoints}
+			s := &groups.Snapshot{Group: hubGroup, Checkpoints: groups.TableOf(test.checkpoints)}
 			if test.paused != "" {
 				s.Controls.Paused = map[string]groups.Control{test.paused: {}}
 			}
@@ -123,8 +123,8 @@ func TestReplicas_ByLag(t *testing.T) {
 			return ends
 		}
 		s := &groups.Snapshot{
-			Group: hubGroup, Checkpoints: map[string]tenure.Checkpoint{"0": at(120)},
-			Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a"}},
+			Group: hubGroup, Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": at(120)}),
+			Ownerships: groups.TableOf(map[string]tenure.Ownership{"0": {OwnerID: "a"}}),
 		}
 		first, now := ends(130), ends(180)
 		_, err := demandOf(s, first, scaling{lag: 50})
@@ -133,7 +133,7 @@ func TestReplicas_ByLag(t *testing.T) {
 		got, err := demandOf(s, now, scaling{lag: 50})
 		require.NoError(t, err)
 		require.InDelta(t, 10./50, got.lag, 1e-9, "of 60 events, 50 are new")
-		s.Ownerships = nil
+		s.Ownerships = groups.Table[tenure.Ownership]{}
 		got, err = demandOf(s, now, scaling{lag: 50})
 		require.NoError(t, err)
 		require.InDelta(t, 1, got.lag, 0, "nobody handles them")
@@ -142,7 +142,7 @@ func TestReplicas_ByLag(t *testing.T) {
 		ends, err := endsOf(t.Context(), &fakeHub{lasts: []int64{110}}, zap.NewNop())
 		require.NoError(t, err)
 		s := &groups.Snapshot{
-			Group: hubGroup, Checkpoints: map[string]tenure.Checkpoint{"0": at(500)}, Revision: ends.Revision + 1,
+			Group: hubGroup, Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": at(500)}), Revision: ends.Revision + 1,
 		}
 		got, err := demandOf(s, ends, scaling{lag: 50})
 		require.NoError(t, err)
@@ -189,8 +189,8 @@ func TestReplicas_OneWhileFleetKeepsUp(t *testing.T) {
 			if n%checkpointEvery == 0 {
 				c := tenure.Checkpoint{Position: tenure.At(hub.lasts[0]).WithGeneration(hubStream)}
 				all.Update(&groups.Snapshot{
-					Group: hubGroup, Revision: n + 1, Checkpoints: map[string]tenure.Checkpoint{"0": c, "1": c},
-					Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a"}, "1": {OwnerID: "a"}},
+					Group: hubGroup, Revision: n + 1, Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": c, "1": c}),
+					Ownerships: groups.TableOf(map[string]tenure.Ownership{"0": {OwnerID: "a"}, "1": {OwnerID: "a"}}),
 				}, time.Now())
 			}
 		}

@@ -1,6 +1,10 @@
 package monitor
 
-import "github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+import (
+	"slices"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+)
 
 // maxRows limits the partitions on a page, and maxFindings its findings. Anyone can request a page, and one with
 // 100,000 rows would take more memory than the chart gives the monitor.
@@ -11,9 +15,9 @@ const (
 
 // rowsOf returns at most maxRows partitions. It prefers those that fail, then those that need attention for another
 // reason, and then those with an owner.
-func rowsOf(all []inspect.Partition) (shown []inspect.Partition) {
-	if len(all) <= maxRows {
-		return all
+func rowsOf(v *inspect.View) (shown []inspect.Partition) {
+	if v.Len() <= maxRows {
+		return slices.Collect(v.Partitions())
 	}
 
 	const ranks = 4
@@ -31,9 +35,13 @@ func rowsOf(all []inspect.Partition) (shown []inspect.Partition) {
 	}
 
 	for rank := range ranks {
-		for i := range all {
-			if rankOf(&all[i]) == rank && len(shown) < maxRows {
-				shown = append(shown, all[i])
+		for p := range v.Partitions() {
+			if len(shown) == maxRows {
+				return shown
+			}
+
+			if rankOf(&p) == rank {
+				shown = append(shown, p)
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package screen
 import (
 	"fmt"
 	"io"
+	"iter"
 	"strconv"
 
 	"github.com/go-json-experiment/json"
@@ -33,6 +34,26 @@ func WriteJSON(w io.Writer, value any, indent bool) error {
 	}
 
 	return nil
+}
+
+// List is a JSON array whose elements are encoded as they are yielded, so that they are never all in memory.
+type List[T any] iter.Seq[T]
+
+// MarshalJSONTo implements [json.MarshalerTo].
+//
+//nolint:wrapcheck // The JSON library adds the position.
+func (l List[T]) MarshalJSONTo(to *jsontext.Encoder) error {
+	if err := to.WriteToken(jsontext.BeginArray); err != nil {
+		return err
+	}
+
+	for element := range l {
+		if err := json.MarshalEncode(to, &element); err != nil {
+			return err
+		}
+	}
+
+	return to.WriteToken(jsontext.EndArray)
 }
 
 // Integers returns marshalers that quote the integers beyond 2^53-1, because JavaScript and jq would round them.

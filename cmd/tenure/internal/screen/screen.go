@@ -3,6 +3,7 @@
 package screen
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -35,6 +36,10 @@ func Count(n int, one, many string) string {
 // Printable makes text safe to print on one line. It replaces control characters and bidirectional controls, with which
 // a name could break the layout, move the cursor or pass for a different name.
 func Printable(text string) string {
+	if isPlain(text) {
+		return text
+	}
+
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n', r == '\t':
@@ -48,7 +53,34 @@ func Printable(text string) string {
 }
 
 // Cut truncates text to width, and marks the cut with an ellipsis. The text may contain colors.
-func Cut(text string, width int) string { return ansi.Truncate(text, max(0, width), "…") }
+func Cut(text string, width int) string {
+	// No text is wider than its length in bytes.
+	if len(text) <= width {
+		return text
+	}
+
+	return ansi.Truncate(text, max(0, width), "…")
+}
+
+// Width returns the number of terminal columns that text takes. It may contain colors.
+func Width(text string) int {
+	if isPlain(text) {
+		return len(text)
+	}
+
+	return ansi.StringWidth(text)
+}
+
+// isPlain reports whether text has only printable ASCII. A table can have a million cells, and nearly all are plain.
+func isPlain(text string) bool {
+	for i := range len(text) {
+		if text[i] < ' ' || text[i] > '~' {
+			return false
+		}
+	}
+
+	return true
+}
 
 // Justify returns a line with one text at each end.
 func Justify(left, right string, width int) string {
@@ -106,32 +138,33 @@ type Column struct {
 
 // Grid returns the lines of a table: a header and the rows. Columns are as wide as their widest cell. There is one
 // space before the first column and two between columns. Lines are cut off at width. Cells may have colors.
+// Rows may have more cells than there are columns.
 func Grid(columns []Column, rows [][]string, width int, ink Ink) []string {
 	widths := make([]int, len(columns))
 	for i, c := range columns {
-		widths[i] = ansi.StringWidth(c.Head)
+		widths[i] = Width(c.Head)
 		for _, row := range rows {
-			widths[i] = max(widths[i], ansi.StringWidth(row[i]))
+			widths[i] = max(widths[i], Width(row[i]))
 		}
 	}
 
+	var text bytes.Buffer
 	line := func(cells []string) string {
-		var text strings.Builder
-		for i, cell := range cells {
+		text.Reset()
+		for i, c := range columns {
 			text.WriteString(strings.Repeat(" ", min(i+1, 2)))
 
-			pad := strings.Repeat(" ", widths[i]-ansi.StringWidth(cell))
-			switch {
-			case columns[i].Right:
-				text.WriteString(pad + cell)
-			case i < len(cells)-1:
-				text.WriteString(cell + pad)
-			default:
-				text.WriteString(cell)
+			pad := strings.Repeat(" ", widths[i]-Width(cells[i]))
+			if c.Right {
+				text.WriteString(pad)
+				text.WriteString(cells[i])
+			} else {
+				text.WriteString(cells[i])
+				text.WriteString(pad)
 			}
 		}
 
-		return Cut(strings.TrimRight(text.String(), " "), width)
+		return Cut(string(bytes.TrimRight(text.Bytes(), " ")), width)
 	}
 
 	heads := lists.Map(columns, func(c Column) string { return c.Head })

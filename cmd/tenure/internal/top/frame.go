@@ -37,6 +37,9 @@ type frame struct {
 	selected int    // the selected row
 	detail   *detail
 	scroll   int // the first line of a text
+
+	lastKey   tableKey
+	lastTable table
 }
 
 // detail is a partition that the user has opened.
@@ -245,10 +248,8 @@ func (f *frame) grid(width, room int, ink screen.Ink) []string {
 	rows := slices.Concat(t.rows[:pinned], t.rows[pinned+from:pinned+to])
 
 	// Only the cells that name a member get a color.
-	for _, row := range rows {
-		for i, cell := range row {
-			row[i] = ink.Name(cell, cell)
-		}
+	for i, row := range rows {
+		rows[i] = lists.Map(row, func(cell string) string { return ink.Name(cell, cell) })
 	}
 
 	lines := screen.Grid(t.columns, rows, width, ink)
@@ -289,13 +290,13 @@ func (f *frame) foot(height int, isText bool, ink screen.Ink) []string {
 func (f *frame) details(page *inspect.Page) []string {
 	d := f.detail
 
-	i := slices.IndexFunc(f.Partitions, func(p inspect.Partition) bool { return p.ID == d.partition })
-	if i >= 0 {
-		page.Partition(f.View, f.Partitions[i], f.at)
+	partition, exists := f.Partition(d.partition)
+	if exists {
+		page.Partition(f.View, partition, f.at)
 	}
 
 	switch {
-	case i < 0:
+	case !exists:
 		page.Linef("The group no longer has partition %s.", d.partition)
 	case d.err != nil:
 		page.Linef("Its moves cannot be read: %v", d.err)

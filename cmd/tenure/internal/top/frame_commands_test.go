@@ -1,15 +1,18 @@
 package top
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 func TestRender_ShowsCommandsWholeOrNotAtAll(t *testing.T) {
@@ -87,15 +90,19 @@ func TestRender_DetailsShowCommandThatFits(t *testing.T) {
 	t.Parallel()
 
 	// With these flags, the command has five lines.
-	f := sampleFrame()
+	const key = "/staging/local/orders/billing/checkpoint/7"
+	s := sampleSnapshot()
+	s.Corrupt[key] = &tenure.RecordError{
+		Key: key, Err: errors.New("run: tenure checkpoint reset local/orders/billing 7 --to earliest"),
+	}
+
+	f := frameOf(s)
 	f.connection = []string{
 		"--endpoints", "https://etcd-0.etcd.staging.svc.cluster.local:2379",
 		"--cacert", "/etc/kubernetes/pki/etcd/staging/ca.crt",
 		"--cert", "/etc/kubernetes/pki/etcd/staging/operator-client.crt",
 		"--key", "/etc/kubernetes/pki/etcd/staging/operator-client.key", "--prefix", "/staging",
 	}
-	f.Partitions[7].Condition = inspect.Condition{State: inspect.Unclaimed}
-	f.Partitions[7].Corrupt = []string{"run: tenure checkpoint reset local/orders/billing 7 --to earliest"}
 	f.detail = &detail{partition: "7"}
 
 	var seen strings.Builder
@@ -111,11 +118,14 @@ func TestRender_DetailsShowCommandThatFits(t *testing.T) {
 func TestRender_TableShowsNoCommandWithoutPrefix(t *testing.T) {
 	t.Parallel()
 
-	f := sampleFrame()
-	f.connection = []string{"--prefix", "/staging"}
-	f.Partitions[7].Condition = inspect.Condition{
-		State: inspect.Failing, Paused: true, Reason: "run: tenure checkpoint truncate local/orders/billing 7 --after N",
+	s := sampleSnapshot()
+	s.Controls.Paused["7"] = groups.Control{
+		Failed: true, Reason: "run: tenure checkpoint truncate local/orders/billing 7 --after N",
 	}
+
+	f := frameOf(s)
+	f.connection = []string{"--prefix", "/staging"}
+	require.Contains(t, f.render(400, 24, screen.Ink{}), "run: …")
 
 	for width := 80; width <= 240; width++ {
 		shown := f.render(width, 24, screen.Ink{})

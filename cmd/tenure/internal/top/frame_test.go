@@ -2,6 +2,7 @@ package top
 
 import (
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -10,52 +11,75 @@ import (
 	"charm.land/lipgloss/v2"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// sampleFrame is a group of 30 partitions and three members, of which one is being drained.
-func sampleFrame() *frame {
-	at := time.Date(2026, 3, 1, 12, 34, 56, 0, time.UTC)
-	ago := func(d time.Duration) time.Time { return at.Add(-d) }
-	f := &frame{
-		name: "tenure top",
-		at:   at,
-		Live: inspect.Live{View: &inspect.View{Snapshot: new(groups.Snapshot), Rate: 1234.5, Summary: inspect.Group{
-			Group: "local/orders/billing", Partitions: 30, Owned: 28, Unowned: 1, Members: 3, Paused: 1, Revision: 98765,
-			Planner: "pod-2", PlannerSince: ago(2 * time.Hour),
-		}}},
-	}
+func sampleTime() time.Time { return time.Date(2026, 3, 1, 12, 34, 56, 0, time.UTC) }
+
+func ago(d time.Duration) time.Time { return sampleTime().Add(-d) }
+
+// sampleSnapshot is a group of 30 partitions and three members, of which one is being drained. Partition 7 is paused,
+// and 8 is unowned.
+func sampleSnapshot() *groups.Snapshot {
+	s := groups.NewSnapshot(tenure.NewGroup("orders", "billing"), 98765)
+	s.Planner = groups.PlannerRecord{OwnerID: "pod-2", Since: ago(2 * time.Hour)}
+	s.Controls.Drained["pod-10"] = groups.Control{Reason: "bad disk"}
+	s.Controls.Paused["7"] = groups.Control{Reason: "poisoned"}
+	s.Assignments["pod-2"] = groups.Assignment{Partitions: []string{"8"}}
+
 	owners := []string{"pod-1", "pod-2", "pod-10"}
 	for _, owner := range owners {
-		f.Members = append(f.Members, inspect.MemberView{
-			OwnerID: owner, Rate: 411.5, State: inspect.Joined, Weight: 1, StartedAt: ago(3 * time.Hour),
+		s.Members[owner] = groups.MemberRecord{
+			OwnerID: owner, StartedAt: ago(3 * time.Hour),
 			Host: "node-7", ProcessID: 12, TenureVersion: "v0.3.0", ProgramVersion: "1.4.2",
-		})
+		}
 	}
-	f.Members[2].Controls = []inspect.Control{{Kind: "drain", Control: groups.Control{Reason: "bad disk"}}}
+
 	for i := range 30 {
-		sequence := int64(1000 * i)
-		p := inspect.Partition{
-			ID: strconv.Itoa(i), OwnerID: owners[i%3], Since: ago(time.Duration(i) * time.Minute), Reason: "released by pod-7",
-			Checkpoint: &inspect.Checkpoint{SequenceNumber: &sequence, WrittenAt: ago(time.Duration(i) * time.Second)},
-			Rate:       float64(i) * 2.5, PreviousOwner: "pod-7",
+		id := strconv.Itoa(i)
+		s.Controls.Partitions = append(s.Controls.Partitions, id)
+
+		if i != 8 {
+			s.Checkpoints.Put(id, tenure.Checkpoint{
+				PartitionID: id, Position: tenure.At(int64(1000 * i)), LastModifiedTime: ago(time.Duration(i) * time.Second),
+			})
 		}
-		if i == 7 {
-			p.OwnerID, p.Since, p.Reason, p.PreviousOwner = "", time.Time{}, "", ""
-			p.State, p.Condition = "paused", inspect.Condition{State: inspect.Paused, Reason: "poisoned"}
-			p.Controls = []inspect.Control{{Kind: "pause", Control: groups.Control{Reason: "poisoned"}}}
+
+		if i != 7 && i != 8 {
+			s.Ownerships.Put(id, tenure.Ownership{
+				OwnerID: owners[i%3], Since: ago(time.Duration(i) * time.Minute),
+				Reason: "released by pod-7", PreviousOwner: "pod-7",
+			})
 		}
-		if i == 8 {
-			p.OwnerID, p.Since, p.Reason, p.Checkpoint, p.Rate = "", time.Time{}, "", nil, inspect.UnknownRate
-			p.State, p.Condition = "unowned", inspect.Condition{State: inspect.Unowned, Reason: "pod-2 has not claimed it yet"}
-		}
-		m := &f.Members[i%3]
-		m.Partitions = append(m.Partitions, p.ID)
-		f.Partitions = append(f.Partitions, p)
 	}
+
+	slices.Sort(s.Controls.Partitions)
+
+	return s
+}
+
+// sampleRates returns the rates of all partitions that have a checkpoint.
+func sampleRates() map[string]float64 {
+	rates := make(map[string]float64)
+	for i := range 30 {
+		rates[strconv.Itoa(i)] = float64(i) * 2.5
+	}
+
+	delete(rates, "8")
+
+	return rates
+}
+
+func sampleFrame() *frame { return frameOf(sampleSnapshot()) }
+
+func frameOf(s *groups.Snapshot) *frame {
+	f := &frame{name: "tenure top", at: sampleTime()}
+	f.View = inspect.New(s).Measure(nil, sampleRates())
+
 	for i := range 6 {
 		f.Changes = append(f.Changes, inspect.Change{
 			Time: ago(time.Duration(60-i) * time.Second), Partition: strconv.Itoa(i), Text: "pod-7 -> pod-1: left by pod-7",
@@ -87,11 +111,13 @@ func TestFrame_Golden(t *testing.T) {
 
 // lag sets the lags of all partitions but one.
 func (f *frame) lag() {
-	for i := range f.Partitions {
-		if behind := int64(i * i); i != 9 {
-			f.Partitions[i].Lag = &behind
-		}
+	lags := make(map[string]*int64)
+	for i := range 30 {
+		lags[strconv.Itoa(i)] = new(int64(i * i))
 	}
+
+	delete(lags, "9")
+	f.View = f.Measure(lags, sampleRates())
 }
 
 func details(at time.Time) *detail {
@@ -129,21 +155,26 @@ func TestFrame_FitsScreen(t *testing.T) {
 // A failing partition and its state are on the screen wherever the selection is, even if names are long.
 func TestFrame_KeepsFailingPartitionsVisible(t *testing.T) {
 	t.Parallel()
-	f := sampleFrame()
+	const owner = "a_name_that_has_no_common_prefix"
+	s := sampleSnapshot()
+	s.Members[owner] = groups.MemberRecord{OwnerID: owner}
+	s.Ownerships.Put("21", tenure.Ownership{OwnerID: owner})
+	s.Failures["21"] = groups.Failure{OwnerID: owner, Count: 3}
+
+	f := frameOf(s)
 	f.lag()
-	f.Partitions[21].State, f.Partitions[21].Condition = "FAILING", inspect.Condition{State: inspect.Failing}
-	f.Partitions[21].OwnerID = "a_name_that_has_no_common_prefix"
-	f.Found = f.Of(f.Partitions[21], f.at)
+	failing, _ := f.Partition("21")
+	f.Found = f.Of(failing, f.at)
 	for _, by := range []string{"", "RATE"} {
 		for _, reversed := range []bool{false, true} {
 			f.sort[partitions], f.reversed[partitions] = by, reversed
 			selected := make(map[string]bool)
-			for f.selected = range len(f.Partitions) {
+			for f.selected = range f.Len() {
 				shown := f.render(80, 24, screen.Ink{})
 				require.Regexp(t, `\n[ >]21 .*FAILING`, shown)
 				selected[regexp.MustCompile(`\n>\d+`).FindString(shown)] = true
 			}
-			require.Len(t, selected, len(f.Partitions))
+			require.Len(t, selected, f.Len())
 		}
 	}
 }

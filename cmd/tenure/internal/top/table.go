@@ -2,6 +2,7 @@ package top
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,9 +35,37 @@ type table struct {
 	nextSort string // the column that the sort key selects next
 }
 
-// table returns the content of the current tab: the rows of the corresponding command's table, filtered and sorted. A *
-// marks the sort column. Failing partitions come first.
+// tableKey is what a table depends on.
+type tableKey struct {
+	view  *inspect.View // each refresh has its own
+	width int
+
+	tab                 tab
+	sort, filter, owner string
+	reversed            bool
+}
+
+// table returns the content of the current tab, which the caller must not modify. It keeps the latest one: with 100,000
+// partitions, each arrow key would otherwise take a second.
 func (f *frame) table(width int) table {
+	key := tableKey{
+		view: f.View, width: width,
+		tab: f.tab, sort: f.sort[f.tab], filter: f.filter, owner: f.owner, reversed: f.reversed[f.tab],
+	}
+
+	if key != f.lastKey {
+		// The collector may free the old rows while we build the new ones.
+		f.lastTable = table{}
+		f.lastTable = f.buildTable(width)
+		f.lastKey = key
+	}
+
+	return f.lastTable
+}
+
+// buildTable returns the rows of the corresponding command's table, filtered and sorted. A * marks the sort column.
+// Failing partitions come first.
+func (f *frame) buildTable(width int) table {
 	all := f.fullTable()
 	sortHead := f.sort[f.tab]
 
@@ -66,7 +95,7 @@ func (f *frame) table(width int) table {
 	}
 
 	if f.tab == partitions {
-		t.pin(f.Partitions)
+		t.pin(f.Unusual())
 	}
 
 	return t
@@ -77,9 +106,10 @@ func (f *frame) fullTable() inspect.Table {
 	var all inspect.Table
 	switch f.tab {
 	case partitions:
-		shown := lists.Filter(f.Partitions, func(p inspect.Partition) bool {
-			return f.owner == "" || p.OwnerID == f.owner
-		})
+		shown := f.Partitions()
+		if f.owner != "" {
+			shown = f.OwnedBy(f.owner)
+		}
 
 		all = f.PartitionTable(shown, f.Names, true, f.at)
 		omitCommands(&all)
@@ -119,11 +149,10 @@ func columnsOf(all *inspect.Table, sortColumn int) []screen.Column {
 	columns := make([]screen.Column, len(all.Head))
 	for i, head := range all.Head {
 		// The first column has names, which may be numbers.
-		isNumber := i > 0
-		for _, row := range all.Rows {
+		isNumber := i > 0 && !slices.ContainsFunc(all.Rows, func(row []string) bool {
 			_, ok := number(row[i])
-			isNumber = isNumber && ok
-		}
+			return !ok
+		})
 
 		if i == sortColumn {
 			head += "*"
@@ -137,6 +166,10 @@ func columnsOf(all *inspect.Table, sortColumn int) []screen.Column {
 
 // filterRows returns the rows that contain the filter in a text column. A member matches by its name or its full ID.
 func (f *frame) filterRows(rows [][]string, columns []screen.Column) [][]string {
+	if f.filter == "" {
+		return rows
+	}
+
 	filter := strings.ToLower(f.filter)
 	ids := f.ownerIDs()
 
@@ -175,9 +208,9 @@ func (t *table) sortBy(column int) {
 }
 
 // pin moves the rows of partitions that are failing, failed, stuck or corrupt to the top.
-func (t *table) pin(all []inspect.Partition) {
+func (t *table) pin(unusual iter.Seq[inspect.Partition]) {
 	fails := make(map[string]bool)
-	for _, p := range all {
+	for p := range unusual {
 		isFailing := p.Condition.State == inspect.Failing || p.Condition.State == inspect.Failed
 		if isFailing || p.Stuck != "" || p.IsExpiring || len(p.Corrupt) > 0 {
 			fails[p.ID] = true
@@ -220,7 +253,7 @@ func number(cell string) (float64, bool) {
 		return float64(n)*24*60*60 + age.Seconds(), err == nil
 	}
 
-	n, err := strconv.ParseFloat(strings.NewReplacer(",", "", "%", "").Replace(cell), 64)
+	n, err := strconv.ParseFloat(strings.ReplaceAll(strings.TrimSuffix(cell, "%"), ",", ""), 64)
 	return n, err == nil
 }
 

@@ -45,7 +45,7 @@ func NewRequest(partition, operator string) Request {
 
 // stored returns the partition's checkpoint, signed by the operator. Its position is zero if there is none.
 func (r Request) stored(since *groups.Snapshot) tenure.Checkpoint {
-	c := since.Checkpoints[r.Partition]
+	c := since.Checkpoints.Get(r.Partition)
 	c.Group = since.Group
 	c.PartitionID = r.Partition
 	c.OwnerID = r.Operator
@@ -114,7 +114,7 @@ func Skip(since *groups.Snapshot, r Request, event int64) (tenure.Checkpoint, gr
 // Blocks reports whether an unhandled event is known to block its partition: it directly follows the checkpoint,
 // precedes one that is handled, or is the one that the owner has named.
 func Blocks(since *groups.Snapshot, partition string, event int64) bool {
-	c := since.Checkpoints[partition]
+	c := since.Checkpoints.Get(partition)
 	named := since.Failures[partition].SequenceNumber
 
 	followsCheckpoint := event == c.Position.SequenceNumber()+1
@@ -158,7 +158,7 @@ func Truncate(since *groups.Snapshot, r Request, last int64) (tenure.Checkpoint,
 // NeedsTruncate reports whether a partition is paused because its stream has gone back, and its checkpoint still has
 // numbers that [Truncate] would cut.
 func NeedsTruncate(since *groups.Snapshot, partition string) bool {
-	c := since.Checkpoints[partition]
+	c := since.Checkpoints.Get(partition)
 
 	survived, err := strconv.ParseInt(since.Controls.Paused[partition].Survived, 10, 64)
 	if err != nil || !c.Position.HasSequenceNumber() {
@@ -233,7 +233,7 @@ func Retry(since *groups.Snapshot, r Request, allowSkips int) (_ tenure.Checkpoi
 // IsSkipping reports whether a partition is in a series of skips. Any other would keep an allowance for as long as it
 // is idle, and might spend it on a release that the operator has never seen.
 func IsSkipping(since *groups.Snapshot, partition string) bool {
-	c := since.Checkpoints[partition]
+	c := since.Checkpoints.Get(partition)
 
 	// The checkpoint of a Loop may still be before the series.
 	return c.State.Skips > 0 || (record.HasPosition(c) && since.Failures[partition].IsAtSkipLimit())
@@ -242,7 +242,7 @@ func IsSkipping(since *groups.Snapshot, partition string) bool {
 // DropsOffset reports whether next replaces a checkpoint by one that lacks an offset which the partition's program may
 // need. A worker that resumes at its offset would start over.
 func DropsOffset(since *groups.Snapshot, next tenure.Checkpoint) bool {
-	hadOffset := since.Checkpoints[next.PartitionID].Position.Offset() != ""
+	hadOffset := since.Checkpoints.Get(next.PartitionID).Position.Offset() != ""
 
 	// The number is -1 for a deletion and for the earliest position, where starting over is the purpose.
 	lacksOffset := next.Position.SequenceNumber() != -1 && next.Position.Offset() == ""

@@ -36,7 +36,7 @@ func ahead(position int64, handled ...seqset.Range) string {
 }
 
 func snapshotOf(c tenure.Checkpoint) *groups.Snapshot {
-	return &groups.Snapshot{Group: c.Group, Checkpoints: map[string]tenure.Checkpoint{"0": c}}
+	return &groups.Snapshot{Group: c.Group, Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": c})}
 }
 
 func TestSkip_ChangesOnlyList(t *testing.T) {

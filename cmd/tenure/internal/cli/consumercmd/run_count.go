@@ -38,7 +38,7 @@ func (f *runFlags) checkCount(ctx context.Context, store *etcdstore.Store) error
 	}
 
 	// A lower number removes no parts. If we accepted it, we would refuse the same command once the first part has begun.
-	hasProgress := len(group.Checkpoints) > 0 || len(group.Ownerships) > 0
+	hasProgress := group.Checkpoints.Len() > 0 || group.Ownerships.Len() > 0
 	mayChange := !hasProgress && f.partitions > count
 	if !group.IsJob() || mayChange {
 		return nil

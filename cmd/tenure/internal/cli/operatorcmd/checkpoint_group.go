@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -70,7 +69,7 @@ func (s *groupScope) restoreOutline(before *groups.Snapshot, o outline) error {
 		s.noteUnlisted(before, o.listed)
 	case o.kind == groups.Job:
 		// A checkpoint that is older than the list, and not in it, would count as removed.
-		others := maps.Clone(before.Checkpoints)
+		others := before.Checkpoints.Map()
 		for _, id := range slices.Concat(o.listed, o.removed) {
 			delete(others, id)
 		}

@@ -104,7 +104,7 @@ func (s *groupScope) tryStartIfNew(f resetFlags, to consume.Target) error {
 
 func (s *groupScope) noteStarted(now *groups.Snapshot) {
 	s.Notef("nothing was changed: %v is not new, and %s a checkpoint", s.group,
-		screen.Count(len(now.Checkpoints), "partition has", "partitions have"))
+		screen.Count(now.Checkpoints.Len(), "partition has", "partitions have"))
 	s.Advise(advice.Text("Without --if-new, the command would move the group, and so skip or repeat events."))
 }
 

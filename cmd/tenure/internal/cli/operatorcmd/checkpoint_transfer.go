@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -222,7 +221,7 @@ func exportToFile(a *cli.App, name string, snapshots ...*groups.Snapshot) error 
 
 	checkpoints := 0
 	for _, snapshot := range snapshots {
-		checkpoints += len(snapshot.Checkpoints)
+		checkpoints += snapshot.Checkpoints.Len()
 	}
 
 	a.Notef("%s written to %s, from revision %d",
@@ -274,7 +273,7 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, f 
 		return err
 	}
 
-	wanted := sorted(snapshot.Checkpoints)
+	wanted := sorted(snapshot.Checkpoints.Map())
 	withoutOffset, err := transfer.CheckForContainer(wanted)
 	if err != nil {
 		return &problem.Error{
@@ -612,7 +611,7 @@ func (s *groupScope) checkSpelling(file string) error {
 
 // noteNotImported names the partitions that have a checkpoint, but are not in the file.
 func (s *groupScope) noteNotImported(file string, inFile []string) {
-	kept := maps.Clone(s.mirror.Snapshot().Checkpoints)
+	kept := s.mirror.Snapshot().Checkpoints.Map()
 	for _, id := range inFile {
 		delete(kept, id)
 	}

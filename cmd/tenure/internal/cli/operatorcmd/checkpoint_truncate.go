@@ -79,7 +79,7 @@ func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) erro
 	}
 
 	err = s.rewrite(rewrite{rewriteFlags: f, since: since, targets: targetsOf(since, next), supplyOffset: supplyOffset})
-	if _, isMember := since.Members[since.Ownerships[partition].OwnerID]; isMember && errors.Is(err, groups.ErrOwned) {
+	if _, isMember := since.Members[since.Ownerships.Get(partition).OwnerID]; isMember && errors.Is(err, groups.ErrOwned) {
 		return &problem.Error{What: "nothing was changed", Err: groups.ErrOwned,
 			Do: advice.Run("Pause it first, which waits until its owner has stopped:",
 				"tenure partition pause", group, partition)}

@@ -55,9 +55,9 @@ func groupListCommand(a *cli.App) *cobra.Command {
 
 // showGroups prints a table of groups, followed by their problems and those of etcd.
 func showGroups(ctx context.Context, a *cli.App, store *groups.Store, f *outputFlags, all []*groups.Snapshot) error {
-	defer reportEtcd(ctx, a, store, all...)
-
 	views := lists.Map(all, inspect.New)
+	defer reportEtcd(ctx, a, store, views...)
+
 	listed := lists.Map(views, func(v *inspect.View) inspect.Group { return v.Summary })
 
 	return show(a, f, listed, func(page *inspect.Page) {
@@ -91,10 +91,10 @@ type groupDetails struct {
 }
 
 func (v *view) group([]string) error {
-	group := inspect.New(v.snapshot)
+	group := v.viewOf(v.snapshot)
 	d := groupDetails{
 		Group: group.Summary, MemberList: group.Members, Findings: group.Findings(group, v.now),
-		PartitionList: lists.Filter(group.Partitions, func(p inspect.Partition) bool { return len(group.Of(p, v.now)) > 0 }),
+		PartitionList: group.Where(func(p inspect.Partition) bool { return len(group.Of(p, v.now)) > 0 }),
 	}
 
 	return v.print(d, func(page *inspect.Page) {
@@ -165,7 +165,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 				"tenure member list", s.group.String())}
 	}
 
-	if n := inspect.New(snapshot).Summary.Unclaimed; n > 0 {
+	if n := s.viewOf(snapshot).Summary.Unclaimed; n > 0 {
 		return &problem.Error{
 			What: fmt.Sprintf("%v is in use: SDK clients read %s without a claim", s.group,
 				screen.Count(n, "partition", "partitions")),
@@ -180,7 +180,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	}
 
 	contents := strings.Join([]string{
-		screen.Count(len(snapshot.Checkpoints), "checkpoint", "checkpoints"),
+		screen.Count(snapshot.Checkpoints.Len(), "checkpoint", "checkpoints"),
 		screen.Count(len(snapshot.Controls.Partitions), "listed partition", "listed partitions"),
 		screen.Count(len(skipped), "skipped event", "skipped events"),
 	}, ", ")

@@ -81,7 +81,7 @@ func (s *operation) noteStartOver(before *groups.Snapshot, resumed []string) {
 
 // hasProgress reports whether a partition has a checkpoint, even a corrupt one, or a result.
 func hasProgress(s *groups.Snapshot, id string) bool {
-	_, hasCheckpoint := s.Checkpoints[id]
+	hasCheckpoint := s.Checkpoints.Has(id)
 	return hasCheckpoint || s.Controls.Has(id, groups.Finished) || inspect.IsCorrupt(s, id)
 }
 
@@ -111,7 +111,7 @@ func stayPaused(before *groups.Snapshot, kept []string) error {
 func (s *groupScope) onlyLost(now *groups.Snapshot, targets []target) []target {
 	lost := lists.Filter(targets, func(t target) bool {
 		id := t.Checkpoint.PartitionID
-		isUntouched := now.Ownerships[id].OwnerID == "" && !hasProgress(now, id)
+		isUntouched := now.Ownerships.Get(id).OwnerID == "" && !hasProgress(now, id)
 
 		return now.Controls.Paused[id].Lost || isUntouched
 	})

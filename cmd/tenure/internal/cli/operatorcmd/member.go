@@ -1,13 +1,13 @@
 package operatorcmd
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 )
 
 const memberHelp = "Show and control the members of a group: the processes that share its partitions."
@@ -37,7 +37,7 @@ func memberListCommand(a *cli.App) *cobra.Command {
 		Use: "list", Short: "List a group's members", Long: memberListHelp,
 		Example: "  tenure member list orders/billing\n  tenure member list orders/billing --watch -o json",
 	}, func(v *view, _ []string) error {
-		members := inspect.Members(v.snapshot)
+		members := v.viewOf(v.snapshot).Members
 		return v.print(members, func(page *inspect.Page) { page.Table(inspect.MemberTable(members, v.now)) })
 	})
 
@@ -62,13 +62,14 @@ type memberDetails struct {
 }
 
 func (v *view) member(args []string) error {
-	found, err := findMember(v.snapshot, args[1])
+	group := v.viewOf(v.snapshot)
+	found, err := findMember(group, args[1])
 	if err != nil {
 		return err
 	}
 
 	owns := func(p inspect.Partition) bool { return p.OwnerID == found.OwnerID }
-	d := memberDetails{MemberView: found, Owns: lists.Filter(inspect.Partitions(v.snapshot), owns)}
+	d := memberDetails{MemberView: found, Owns: group.Where(owns)}
 	return v.print(d, func(page *inspect.Page) {
 		page.Table(inspect.MemberTable([]inspect.MemberView{found}, v.now))
 		if found.Name() != found.OwnerID {
@@ -95,6 +96,6 @@ func (v *view) member(args []string) error {
 		}
 
 		page.Linef("")
-		page.Table(inspect.New(v.snapshot).PartitionTable(d.Owns, page.Names, false, v.now))
+		page.Table(group.PartitionTable(slices.Values(d.Owns), page.Names, false, v.now))
 	})
 }

@@ -116,14 +116,14 @@ func (s *operation) drain(members []string) error {
 	mayNeedThem := isRepeated || before.IsJob()
 
 	wasTheirs := make(map[string]bool)
-	for _, p := range inspect.Partitions(before) {
+	for p := range s.viewOf(before).Partitions() {
 		wasTheirs[p.ID] = isTheirs(p) || (mayNeedThem && p.ReservedFor == "")
 	}
 
 	undo := advice.Run("Start a member that can take the partitions, or undo the drain:", "tenure member uncordon",
 		slices.Concat([]string{s.group.String()}, members)...)
 
-	err := s.await(inspect.PartitionNames(before), func(v *inspect.View, p inspect.Partition) *obstacle {
+	err := s.await(s.viewOf(before).IDs(), func(v *inspect.View, p inspect.Partition) *obstacle {
 		// A plan from before the drain may have given them another partition.
 		wasTheirs[p.ID] = wasTheirs[p.ID] || isTheirs(p)
 

@@ -16,7 +16,8 @@ func checkKnown(now *groups.Snapshot, what string, names ...string) error {
 	list := inspect.ListPartitions
 	if what == "member" {
 		// SDK clients are listed as members, but ignore controls.
-		members := lists.Filter(inspect.Members(now), func(m inspect.MemberView) bool { return m.State != inspect.Client })
+		isMember := func(m inspect.MemberView) bool { return m.State != inspect.Client }
+		members := lists.Filter(inspect.New(now).Members, isMember)
 		known = lists.Map(members, func(m inspect.MemberView) string { return m.OwnerID })
 		kinds = []groups.ControlKind{groups.Cordon, groups.Drain}
 		list = inspect.ListMembers

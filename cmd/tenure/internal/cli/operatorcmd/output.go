@@ -69,9 +69,10 @@ func viewCommand(
 				return s.showChanges(f)
 			}
 
-			defer reportEtcd(s.ctx, s.App, s.store, s.mirror.Snapshot())
+			snapshot := s.mirror.Snapshot()
+			defer reportEtcd(s.ctx, s.App, s.store, s.viewOf(snapshot))
 
-			return work(&view{groupScope: s, outputFlags: f, snapshot: s.mirror.Snapshot(), now: time.Now()}, args)
+			return work(&view{groupScope: s, outputFlags: f, snapshot: snapshot, now: time.Now()}, args)
 		})
 	}
 
@@ -88,17 +89,23 @@ func (v *view) print(value any, write func(*inspect.Page)) error {
 
 // show prints value as JSON, or the page rendered by write.
 func show(a *cli.App, f *outputFlags, value any, write func(*inspect.Page)) error {
-	page := a.NewPage(cli.WidthOf(a.Stdout))
+	out := screen.Escaping(a.Stdout)
+
+	var err error
 	if f.output == cli.OutputJSON {
 		// --watch prints one object per line.
-		if err := screen.WriteJSON(page, value, !f.watch); err != nil {
-			return err
-		}
+		err = screen.WriteJSON(out, value, !f.watch)
 	} else {
+		page := a.NewPage(cli.WidthOf(a.Stdout))
 		write(page)
+		_, err = page.WriteTo(out)
 	}
 
-	return a.Print(page.String())
+	if err != nil {
+		return fmt.Errorf("write to standard output: %w", err)
+	}
+
+	return nil
 }
 
 // showChanges prints the changes of a group until the command is stopped.

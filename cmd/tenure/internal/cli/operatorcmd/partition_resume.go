@@ -27,7 +27,7 @@ func (s *operation) checkResumable(before *groups.Snapshot, partitions []string)
 		}
 
 		// If the operator has answered the pause with a reset, the position refers to the new events.
-		if before.Checkpoints[id].State.Reset {
+		if before.Checkpoints.Get(id).State.Reset {
 			pausedAt, err := s.store.PausedAt(s.bounded, s.group, id)
 			if err != nil {
 				return fmt.Errorf("read the pause: %w", err)

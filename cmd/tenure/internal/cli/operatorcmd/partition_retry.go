@@ -83,7 +83,7 @@ func (s *operation) retry(names []string) error {
 
 	retried := slices.Compact(slices.Sorted(slices.Values(slices.Concat(withEvents, parts, failing))))
 	err = s.await(retried, func(v *inspect.View, p inspect.Partition) *obstacle {
-		return s.whyNotRetried(v, p, snapshot.Ownerships[p.ID])
+		return s.whyNotRetried(v, p, snapshot.Ownerships.Get(p.ID))
 	})
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (s *operation) whyNotRetried(v *inspect.View, p inspect.Partition, before t
 	now := v.Snapshot
 
 	// A stream's handler restarts with a new claim. A job's part may begin its next attempt without one.
-	hasOldClaim := p.OwnerID != "" && now.Ownerships[p.ID].ETag == before.ETag && !now.IsJob()
+	hasOldClaim := p.OwnerID != "" && now.Ownerships.Get(p.ID).ETag == before.ETag && !now.IsJob()
 
 	switch stopped := whyStopped(v, p); {
 	case stopped != nil:
@@ -153,17 +153,16 @@ func (s *operation) whyNotRetried(v *inspect.View, p inspect.Partition, before t
 // restartFailing ends the backoff of a stream's failing partitions, and returns them.
 func (s *operation) restartFailing(since *groups.Snapshot, ids []string) (failing []string, err error) {
 	var owned []tenure.Ownership
-	partitions := partitionsByID(inspect.New(since))
 	for _, id := range ids {
 		// A failure record outlasts a move, and may be all that is left of the member that an SDK client has replaced.
-		p := partitions[id]
+		p, _ := s.viewOf(since).Partition(id)
 		if p.Condition.State != inspect.Failing || since.IsJob() || isReadByClient(since, p) {
 			continue
 		}
 
 		failing = append(failing, id)
 		if p.OwnerID != "" && !p.Condition.Hung && !p.Condition.Paused {
-			owned = append(owned, since.Ownerships[id])
+			owned = append(owned, since.Ownerships.Get(id))
 		}
 	}
 
