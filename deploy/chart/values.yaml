@@ -151,9 +151,8 @@ monitor:
   # Additional flags; see `tenure monitor --help`. With --public-errors, the page shows the errors of handlers and
   # checks to everyone who can reach it.
   extraArgs: []
-  # Measured with a scrape every 10 s and the page open: 50m and a peak of 70 MiB for 200 busy groups of 32 partitions, and
-  # 90m and 175 MiB for 500, without event hubs to query. The monitor's GOGC defaults to 50. A lower one in env saves
-  # memory, and costs CPU time.
+  # The limit is enough for 100,000 partitions, departed ones included, or for 1,000 groups of 32: see docs/benchmarks.md.
+  # GOMEMLIMIT is set to four fifths of it, unless env has that variable.
   resources:
     requests: { cpu: 20m, memory: 128Mi }
     limits: { memory: 256Mi }

@@ -87,6 +87,8 @@ spec:
               value: /etc/tenure/tls/tls.crt
             - name: TENURE_KEY
               value: /etc/tenure/tls/tls.key
+            - name: GOMEMLIMIT
+              value: 204MiB
           ports:
             - name: metrics
               containerPort: 9090

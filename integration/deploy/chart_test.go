@@ -396,3 +396,16 @@ func TestChart_WorksAsConditionalDependency(t *testing.T) {
 	// Without a condition, Helm would install a chart that was meant to be disabled.
 	require.Contains(t, refusal(t, withoutPolicy, "--set=enabled=false"), "condition: tenure.enabled")
 }
+
+func TestChart_DerivesMonitorsGoMemoryLimit(t *testing.T) {
+	render := func(value string) string {
+		return helm(t, "template", "../../deploy/chart", withoutPolicy, "--set-json=monitor."+value)
+	}
+
+	for limit, want := range map[string]string{`"1.5Gi"`: "1228MiB", `"300M"`: "228MiB", `268435456`: "204MiB"} {
+		require.Regexp(t, `name: GOMEMLIMIT\s+value: `+want, render("resources.limits.memory="+limit))
+	}
+
+	require.NotContains(t, render("resources.limits=null"), "GOMEMLIMIT")
+	require.Equal(t, 1, strings.Count(render(`env=[{"name":"GOMEMLIMIT","value":"1GiB"}]`), "GOMEMLIMIT"))
+}

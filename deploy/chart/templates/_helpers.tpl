@@ -138,6 +138,24 @@ capabilities:
 {{- end }}
 {{- end }}
 
+{{/*
+Go does not know the container's memory limit, and would let garbage grow beyond it. A fifth of the limit is left for the
+program's code and for sockets. The downward API can only pass all of it.
+*/}}
+{{- define "tenure.goMemoryLimit" -}}
+{{- $limit := dig "limits" "memory" "" (.resources | default dict) | toString }}
+{{- $unit := regexFind "[kKMGT]i?$" $limit }}
+{{- $bytesIn := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $mebibytes := divf (mulf (trimSuffix $unit $limit) (get $bytesIn $unit) 0.8) 1048576 | int }}
+{{- range .env }}
+{{- if eq .name "GOMEMLIMIT" }}{{ $mebibytes = 0 }}{{ end }}
+{{- end }}
+{{- if $mebibytes -}}
+- name: GOMEMLIMIT
+  value: {{ $mebibytes }}MiB
+{{- end }}
+{{- end }}
+
 {{- define "tenure.volumeMounts" -}}
 - name: tmp
   mountPath: /tmp

@@ -79,6 +79,9 @@ spec:
             {{- end }}
           env:
             {{- include "tenure.env" $of | nindent 12 }}
+            {{- with include "tenure.goMemoryLimit" $m }}
+            {{- . | nindent 12 }}
+            {{- end }}
           {{- with $m.envFrom }}
           envFrom:
             {{- toYaml . | nindent 12 }}
