@@ -55,6 +55,7 @@ var cases = []benchmarkCase{
 	{"largest", benchLargest},
 	{"recovery", benchRecovery},
 	{"changing-list", benchChangingList},
+	{"operators", benchOperators},
 	{"rest", benchRest},
 	{"holdovers", benchRestAfterElection},
 	{"passwords", benchPasswords},
