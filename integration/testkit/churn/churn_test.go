@@ -66,6 +66,41 @@ func TestChangingList_DoesNotFloodSource(t *testing.T) {
 	})
 }
 
+// failWhileReplaced replaces two of the tenants of four replicas each second, while their handlers fail once the tenant
+// is gone. It returns the counts of a minute.
+func (s *service) failWhileReplaced() counts {
+	s.work = failOnceGone
+	s.startSettled(4)
+	s.changeSteadily(2)
+	<-time.After(20 * time.Second)
+
+	s.takeCounts()
+	<-time.After(time.Minute)
+
+	counted := s.takeCounts()
+	s.t.Logf("%+v", counted)
+
+	return counted
+}
+
+// A tenant that has left fails on one replica after the other. Each of these failures must not cost a call.
+func TestChangingList_FailingHandlersDoNotFloodSource(t *testing.T) {
+	simulate(t, 1500, func(t *testing.T, s *service) {
+		counted := s.failWhileReplaced()
+
+		require.LessOrEqual(t, counted.calls, 4*40, "40 calls per replica and minute")
+		counted.requireTimely(t, 31*time.Second)
+	})
+}
+
+// The calls that failures request are postponed. Those that the program requests are not.
+func TestChangingList_FailingHandlersDoNotDelayRefresh(t *testing.T) {
+	simulate(t, 300, func(t *testing.T, s *service) {
+		s.refreshes = true
+		require.LessOrEqual(t, s.failWhileReplaced().longestStart, time.Second)
+	})
+}
+
 // interval is the SourceInterval of the following tests, which is short so that they are cheap.
 const interval = 6 * time.Second
 

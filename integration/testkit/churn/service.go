@@ -2,6 +2,7 @@ package churn
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -40,6 +41,7 @@ type service struct {
 	view       func(replica int, table []string) []string // what a replica lists
 	refreshes  bool                                       // see Case
 	isBalanced bool                                       // the lists allow even shares
+	work       func(context.Context, *tenant) error       // what a handler does
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -57,6 +59,24 @@ type tenant struct {
 	arrivedAt, leftAt time.Time
 	stoppedAt         time.Time // when its latest handler returned
 	owner             *replica  // while a handler runs
+
+	gone chan struct{} // closed when it leaves
+}
+
+// idle is the work of a handler that does not notice when its tenant leaves.
+func idle(ctx context.Context, _ *tenant) error {
+	<-ctx.Done()
+	return nil
+}
+
+// failOnceGone is the work of a handler that does.
+func failOnceGone(ctx context.Context, t *tenant) error {
+	select {
+	case <-t.gone:
+		return errors.New("there is no such tenant")
+	case <-ctx.Done():
+		return nil
+	}
 }
 
 type replica struct {
@@ -86,6 +106,7 @@ func newService(t *testing.T, tenants int, connect func(...func(*clientv3.Config
 		latency:    20 * time.Millisecond,
 		view:       func(_ int, table []string) []string { return table },
 		isBalanced: true,
+		work:       idle,
 		tenants:    make(map[string]*tenant),
 	}
 
@@ -126,12 +147,13 @@ func (s *service) change(arrivals, departures int) {
 	for range departures {
 		i := rand.IntN(len(table))
 		s.tenants[table[i]].leftAt = time.Now()
+		close(s.tenants[table[i]].gone)
 		table = slices.Delete(table, i, i+1)
 	}
 
 	for range arrivals {
 		id := uuid.NewString()
-		s.tenants[id] = &tenant{arrivedAt: time.Now()}
+		s.tenants[id] = &tenant{arrivedAt: time.Now(), gone: make(chan struct{})}
 		table = append(table, id)
 	}
 
@@ -237,15 +259,14 @@ func (s *service) sourceOf(replica int) balancer.Source {
 
 func (s *service) handlerOf(r *replica) balancer.Handler {
 	return func(ctx context.Context, p *balancer.Partition) error {
-		s.handlerStarted(r, p.ID())
+		t := s.handlerStarted(r, p.ID())
 		defer s.handlerReturned(p.ID())
 
-		<-ctx.Done()
-		return nil
+		return s.work(ctx, t)
 	}
 }
 
-func (s *service) handlerStarted(r *replica, id string) {
+func (s *service) handlerStarted(r *replica, id string) *tenant {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -264,6 +285,8 @@ func (s *service) handlerStarted(r *replica, id string) {
 		s.counts.moves++
 		s.counts.longestGap = max(s.counts.longestGap, time.Since(t.stoppedAt))
 	}
+
+	return t
 }
 
 func (s *service) handlerReturned(id string) {
