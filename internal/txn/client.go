@@ -53,6 +53,10 @@ type Client struct {
 	// first request.
 	Starvation func() error
 
+	// RequestLimit ends a request that has not succeeded for this long, as if its context had expired. A deadline for a
+	// whole call would also end one that is only long. 0 means no limit. Set it before the first request.
+	RequestLimit time.Duration
+
 	etcd    *clientv3.Client
 	keys    clientv3.KV
 	log     *zap.Logger
@@ -165,6 +169,13 @@ func retryWithTimeout[T any](
 	var zero T
 	if ctx.Err() != nil {
 		return zero, context.Cause(ctx)
+	}
+
+	if c.RequestLimit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.RequestLimit)
+
+		defer cancel()
 	}
 
 	ctx = etcdrpc.WithoutMetadata(ctx)

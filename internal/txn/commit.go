@@ -132,7 +132,8 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 			results[i] = result
 			results[i].Outcome, _ = result.Nested(i)
 		}
-	case len(conds) == 1, ctx.Err() != nil, errors.Is(err, tenure.ErrLeaseGone):
+	case len(conds) == 1, ctx.Err() != nil,
+		errors.Is(err, context.DeadlineExceeded), errors.Is(err, tenure.ErrLeaseGone):
 		// Either there is nothing to split, or smaller requests would fail in the same way.
 		for i := range results {
 			results[i] = result
@@ -146,6 +147,13 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 		c.sendAll(ctx, conds[:half], results[:half], result.Repeated)
 		c.sendAll(ctx, conds[half:], results[half:], result.Repeated)
 	}
+}
+
+// CommitFlat is [Client.CommitSome] for items that each take an operation of the outermost transaction. CommitSome would
+// first build each transaction for thousands of them, of which about a hundred fit.
+func (c *Client) CommitFlat(ctx context.Context, n int, build func(n int) Cond) (int, Result, error) {
+	maxOps, _ := c.Limits.Get()
+	return c.CommitSome(ctx, min(n, maxOps), build)
 }
 
 // CommitSome sends one transaction for as many of n items as fit into it. build returns the transaction for the first n

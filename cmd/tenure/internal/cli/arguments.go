@@ -2,24 +2,16 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"io"
-	"regexp"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
-	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // Argument is a positional argument of a command.
@@ -28,21 +20,19 @@ type Argument struct {
 	isOptional bool
 	isRepeated bool
 
-	// A shell completes the argument with paths, or with what values returns for a group. values may be nil.
+	// A shell completes the argument with paths, or with what values returns. values may be nil.
 	isPath bool
-	values func(*groups.Snapshot) []string
+	values func(completion) ([]string, error)
 }
 
 // GroupArgument returns the argument GROUP, which completes to the groups in etcd.
-func GroupArgument() Argument {
-	return Argument{name: "GROUP", values: func(s *groups.Snapshot) []string { return []string{s.Group.String()} }}
-}
+func GroupArgument() Argument { return Argument{name: "GROUP", values: completion.groups} }
 
 // PartitionArgument returns the argument PARTITION, which completes to the partitions of the preceding GROUP.
-func PartitionArgument() Argument { return Argument{name: "PARTITION", values: inspect.PartitionNames} }
+func PartitionArgument() Argument { return Argument{name: "PARTITION", values: completion.partitions} }
 
 // MemberArgument returns the argument MEMBER, which completes to the members of the preceding GROUP.
-func MemberArgument() Argument { return Argument{name: "MEMBER", values: inspect.MemberNames} }
+func MemberArgument() Argument { return Argument{name: "MEMBER", values: completion.members} }
 
 // PathArgument returns an argument that the shell completes with file names.
 func PathArgument(name string) Argument { return Argument{name: name, isPath: true} }
@@ -100,8 +90,8 @@ func (a *App) Takes(command *cobra.Command, arguments ...Argument) *cobra.Comman
 	// The arguments go between the name and the required flags.
 	command.Use = strings.Replace(command.Use, command.Name(), command.Name()+" "+s.String(), 1)
 	command.Args = s.check
-	command.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-		return a.complete(command, args, s.at(len(args)))
+	command.ValidArgsFunction = func(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+		return a.complete(command, args, word, s.at(len(args)))
 	}
 
 	return command
@@ -128,7 +118,7 @@ func (a *App) TakesWith(command *cobra.Command, flag string, arguments ...Argume
 
 	command.ValidArgsFunction = func(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		if isSet() {
-			return a.complete(command, args, s.at(len(args)))
+			return a.complete(command, args, word, s.at(len(args)))
 		}
 
 		return complete(command, args, word)
@@ -170,53 +160,4 @@ func (s signature) checkAs(name string, command *cobra.Command, args []string) e
 	}
 
 	return misuse
-}
-
-// completeLimit is how long completion waits for etcd.
-const completeLimit = 3 * time.Second
-
-// completable matches the names that completion offers. They come from etcd, and a shell may expand them, or insert
-// them without quotes. So they have no shell syntax except that of Event Hubs' "$Default", and cannot be taken for a
-// flag.
-var completable = regexp.MustCompile(`^[\pL\pN_@%+,./][\pL\pM\pN_@%+=:,./-]*(?:/\$(?i:default))?$`)
-
-// complete returns the possible values of a command's next argument. There are none if etcd does not respond.
-func (a *App) complete(
-	command *cobra.Command, args []string, next Argument,
-) (offered []string, directive cobra.ShellCompDirective) {
-	if next.isPath {
-		return nil, cobra.ShellCompDirectiveDefault
-	}
-
-	const directiveNone = cobra.ShellCompDirectiveNoFileComp
-
-	// The shell would show messages in the middle of the command line.
-	stderr := a.Stderr
-	a.Stderr = io.Discard
-	defer func() { a.Stderr = stderr }()
-
-	if next.values == nil || a.prepare(command) != nil {
-		return nil, directiveNone
-	}
-
-	a.Log = zap.NewNop()
-	ctx, cancel := context.WithTimeout(command.Context(), completeLimit)
-	defer cancel()
-
-	_ = a.WithReader(ctx, func(store *groups.Store) error {
-		groups, err := admin.ListGroups(ctx, store)
-		for _, s := range groups {
-			if len(args) == 0 || SameGroup(args[0], s.Group) {
-				offered = append(offered, next.values(s)...)
-			}
-		}
-
-		return err
-	})
-
-	isOmitted := func(name string) bool {
-		return slices.Contains(args[min(1, len(args)):], name) || !completable.MatchString(name)
-	}
-
-	return slices.DeleteFunc(offered, isOmitted), directiveNone | cobra.ShellCompDirectiveKeepOrder
 }

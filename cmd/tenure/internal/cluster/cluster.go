@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/connect"
 )
 
-// ReadLimit is the timeout for reading or changing records in etcd, including all retries.
+// ReadLimit is the timeout of a command's request to etcd, including all retries.
 const ReadLimit = time.Minute
 
 // Settings select a command's etcd.

@@ -27,3 +27,17 @@ func KeyBy[K comparable, T any](all []T, key func(T) K) map[K]T {
 
 	return keyed
 }
+
+// Without returns the values that are not among others. Both may be long.
+func Without[T comparable](all, others []T) []T {
+	isLeft := make(map[T]bool, len(all))
+	for _, value := range all {
+		isLeft[value] = true
+	}
+
+	for _, other := range others {
+		delete(isLeft, other)
+	}
+
+	return Filter(all, func(value T) bool { return isLeft[value] })
+}

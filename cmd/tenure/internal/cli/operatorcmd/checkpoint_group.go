@@ -2,7 +2,6 @@ package operatorcmd
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -80,10 +79,7 @@ func (s *groupScope) restoreOutline(before *groups.Snapshot, o outline) error {
 			inspect.Some(o.absent, 8))
 	}
 
-	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
-	defer cancel()
-
-	switch err := s.store.RestoreGroup(bounded, s.group, o.kind, parts); {
+	switch err := s.store.RestoreGroup(s.ctx, s.group, o.kind, parts); {
 	case errors.Is(err, tenure.ErrCorruptRecord):
 		s.Notef("the job's list of parts is not restored: %v", err)
 	case err != nil:
@@ -111,10 +107,7 @@ func (s *groupScope) noteUnlisted(job *groups.Snapshot, ids []string) {
 
 // noteNotExported counts the lasting records of a group that no line of its export holds.
 func (s *groupScope) noteNotExported(snapshot *groups.Snapshot) error {
-	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
-	defer cancel()
-
-	skipped, err := s.store.CountSkipped(bounded, s.group)
+	skipped, err := s.store.CountSkipped(s.ctx, s.group)
 	if err != nil {
 		return fmt.Errorf("count the skipped events: %w", err)
 	}

@@ -133,12 +133,12 @@ func checkSelection(all bool, args []string) error {
 func resetGroup(ctx context.Context, a *cli.App, f resetFlags, args []string, to consume.Target) error {
 	reset := func(s *groupScope) error { return s.reset(f, args[1:], to) }
 	if !f.source.IsHub() {
-		return withGroup(ctx, a, args[0], reset)
+		return withGroup(ctx, a, args[0], namedOrAll(args[1:]), reset)
 	}
 
 	// The hub knows the partitions, so we could create the group. But then a deployment that lacks --if-new would work at
 	// first, and skip events when it runs again. A group that has only a control does not count either.
-	return withAnyGroup(ctx, a, args[0], func(s *groupScope) error {
+	return withAnyGroup(ctx, a, args[0], namedOrAll(args[1:]), func(s *groupScope) error {
 		return s.find(func(s *groupScope) error {
 			if s.mirror.Snapshot().IsEmpty() {
 				return s.notStarted(nil)
@@ -215,7 +215,7 @@ func isInFuture(to consume.Target) bool { return time.Until(to.Time) > time.Minu
 // is an event hub, because etcd knows only the partitions that a consumer has seen.
 func (s *groupScope) selectPartitions(stream consume.Stream, named []string) ([]string, error) {
 	snapshot := s.mirror.Snapshot()
-	all := streamPartitions(snapshot)
+	all := streamPartitions(s.viewOf(snapshot))
 
 	if hub, isHub := stream.(*consume.Client); isHub {
 		var err error
@@ -229,8 +229,7 @@ func (s *groupScope) selectPartitions(stream consume.Stream, named []string) ([]
 		return all, nil
 	}
 
-	others := lists.Filter(named, func(id string) bool { return !slices.Contains(all, id) })
-	return named, checkKnown(snapshot, "partition", others...)
+	return named, s.checkKnown(snapshot, "partition", lists.Without(named, all)...)
 }
 
 // locateAll returns targets that have the position of --to in each partition. The stream may be nil.

@@ -43,7 +43,7 @@ func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to c
 		return err
 	}
 
-	return withAnyGroup(ctx, a, name, func(s *groupScope) error { return s.startIfNew(f, to) })
+	return withAnyGroup(ctx, a, name, wholeGroup(), func(s *groupScope) error { return s.startIfNew(f, to) })
 }
 
 // startIfNew waits for its turn at the hub, which allows five links to a partition, and 50 queries a second. If six
@@ -175,9 +175,9 @@ func (s *groupScope) storeStart(f resetFlags, targets []target) error {
 }
 
 // notStarted returns the error of a reset without --if-new, whose group is not among the ones that have started.
-func (s *groupScope) notStarted(all []*groups.Snapshot) error {
-	started := lists.Filter(all, func(found *groups.Snapshot) bool { return !found.IsEmpty() })
+func (s *groupScope) notStarted(all []tenure.Group) error {
+	others := lists.Without(all, []tenure.Group{s.group})
 	do := advice.Text("To give a new group its start position, name it as NAMESPACE/HUB/GROUP, and use --all --if-new.")
 
-	return inspect.Unknown("group", s.group.String(), "that has started under "+s.Etcd.Prefix, groupNames(started), do)
+	return inspect.Unknown("group", s.group.String(), "that has started under "+s.Etcd.Prefix, groupNames(others), do)
 }

@@ -125,7 +125,7 @@ func checkpointExportCommand(a *cli.App) *cobra.Command {
 					"Pass a container URL as FILE.")
 			}
 
-			return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
+			return withGroup(command.Context(), a, args[0], wholeGroup(), func(s *groupScope) error {
 				snapshot := s.mirror.Snapshot()
 				if err := cmp.Or(snapshot.LaterFormat, checkReadable(snapshot)); err != nil {
 					return err
@@ -529,14 +529,14 @@ func importCheckpoints(ctx context.Context, a *cli.App, f *importFlags, args []s
 		})
 	}
 
-	return withAnyGroup(ctx, a, args[0], func(s *groupScope) error {
+	return withAnyGroup(ctx, a, args[0], wholeGroup(), func(s *groupScope) error {
 		if !isContainer(args[1]) {
 			if err := s.spellAs(f.names); err != nil {
 				return err
 			}
 		}
 
-		return s.find(work, func([]*groups.Snapshot) error {
+		return s.find(work, func([]tenure.Group) error {
 			s.Log.Warn("the group is new; only consumers with exactly this name will use its checkpoints, and those of an "+
 				"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
 			return work(s)

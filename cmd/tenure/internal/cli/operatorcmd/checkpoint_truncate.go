@@ -46,7 +46,9 @@ func checkpointTruncateCommand(a *cli.App) *cobra.Command {
 					advice.Help("For how to find it:", "tenure checkpoint truncate"))
 			}
 
-			return withGroup(command.Context(), a, args[0], func(s *groupScope) error { return s.truncate(f, args[1], last) })
+			return withGroup(command.Context(), a, args[0], namedOrAll(args[1:]), func(s *groupScope) error {
+				return s.truncate(f, args[1], last)
+			})
 		},
 	}
 
@@ -58,7 +60,7 @@ func checkpointTruncateCommand(a *cli.App) *cobra.Command {
 
 func (s *groupScope) truncate(f rewriteFlags, partition string, last int64) error {
 	since := s.mirror.Snapshot()
-	if err := checkKnown(since, "partition", partition); err != nil {
+	if err := s.checkKnown(since, "partition", partition); err != nil {
 		return err
 	}
 

@@ -1,7 +1,6 @@
 package operatorcmd
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -42,12 +41,9 @@ func (s *groupScope) spareUnlisted(since *groups.Snapshot, o outline, changes pl
 		}
 	}
 
-	bounded, cancel := context.WithTimeout(s.ctx, limitFor(len(changes)))
-	defer cancel()
-
-	unspared, err := s.store.AwaitMembers(bounded, s.group, imported)
+	unspared, err := s.store.AwaitMembers(s.ctx, s.group, imported)
 	if err == nil && len(deleted) > 0 {
-		err = s.store.ForgetAbandoned(bounded, s.group, deleted)
+		err = s.store.ForgetAbandoned(s.ctx, s.group, deleted)
 	}
 
 	switch {

@@ -79,7 +79,7 @@ func eventSkipCommand(a *cli.App) *cobra.Command {
 				return problem.MisuseWith(fmt.Sprintf("%q is not a sequence number", args[2]), showBlocker(args[0], args[1]))
 			}
 
-			return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
+			return withGroup(command.Context(), a, args[0], namedOrAll(args[1:2]), func(s *groupScope) error {
 				return s.skipEvent(f, args[1], event)
 			})
 		},
@@ -98,7 +98,7 @@ func showBlocker(group, partition string) advice.Advice {
 // skipEvent updates the partition's checkpoint as if the event had been handled.
 func (s *groupScope) skipEvent(f skipFlags, partition string, event int64) error {
 	since := s.mirror.Snapshot()
-	if err := checkKnown(since, "partition", partition); err != nil {
+	if err := s.checkKnown(since, "partition", partition); err != nil {
 		return err
 	}
 
@@ -117,7 +117,7 @@ func (s *groupScope) skipEvent(f skipFlags, partition string, event int64) error
 	}
 
 	// After a reset, an event can be skipped for a second time, which replaces the record of the first.
-	earlier, err := s.store.ListSkippedOf(s.bounded, s.group, partition)
+	earlier, err := s.store.ListSkippedOf(s.ctx, s.group, partition)
 	if err != nil {
 		return err
 	}
@@ -228,11 +228,11 @@ func skippedEventOf(e groups.SkippedEvent) skippedEvent {
 }
 
 func eventListCommand(a *cli.App) *cobra.Command {
-	command := viewCommand(a, &outputFlags{}, &cobra.Command{
+	command := viewCommand(a, &outputFlags{needs: func([]string) needs { return noPartitions() }}, &cobra.Command{
 		Use: "list", Short: "List skipped events and why they were skipped",
 		Example: "  tenure event list orders/billing\n  tenure event list ns.servicebus.windows.net/orders/billing",
 	}, func(v *view, _ []string) error {
-		events, err := v.store.ListSkipped(v.bounded, v.snapshot.Group)
+		events, err := v.store.ListSkipped(v.ctx, v.snapshot.Group)
 		if err != nil {
 			return err
 		}
@@ -275,7 +275,9 @@ func eventForgetCommand(a *cli.App) *cobra.Command {
 				return problem.MisuseWith("specify either a partition or --all", listSkipped(args[0]))
 			}
 
-			return withGroup(command.Context(), a, args[0], func(s *groupScope) error { return s.forgetSkipped(args[1:]) })
+			return withGroup(command.Context(), a, args[0], noPartitions(), func(s *groupScope) error {
+				return s.forgetSkipped(args[1:])
+			})
 		},
 	}
 
@@ -290,7 +292,7 @@ func listSkipped(group string) advice.Advice {
 
 // forgetSkipped removes the records of the skipped events that args select: [PARTITION [SEQUENCE-NUMBER]].
 func (s *groupScope) forgetSkipped(args []string) error {
-	all, err := s.store.ListSkipped(s.bounded, s.group)
+	all, err := s.store.ListSkipped(s.ctx, s.group)
 	if err != nil {
 		return err
 	}
@@ -311,8 +313,16 @@ func (s *groupScope) forgetSkipped(args []string) error {
 		}
 	}
 
-	if err := s.store.ForgetSkipped(s.ctx, selected...); err != nil {
-		return err
+	p := &progress{app: s.App, what: "records removed", total: len(selected)}
+	for batch := range slices.Chunk(selected, batchSize) {
+		if err := s.store.ForgetSkipped(s.ctx, batch...); err != nil {
+			p.noteStopped(s.ctx)
+			return err
+		}
+
+		p.add(lists.Map(batch, func(e groups.SkippedEvent) string {
+			return fmt.Sprintf("%s:%d", e.PartitionID, e.SequenceNumber)
+		}))
 	}
 
 	s.Notef("%s", screen.Count(len(selected), "record removed", "records removed"))

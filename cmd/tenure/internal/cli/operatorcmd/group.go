@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
@@ -174,7 +177,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	}
 
 	// A corrupt record does not stop the command. ListForeign reports it below.
-	skipped, err := s.store.ListSkipped(s.bounded, s.group)
+	skipped, err := s.store.ListSkipped(s.ctx, s.group)
 	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) {
 		return fmt.Errorf("read the records of skipped events: %w", err)
 	}
@@ -185,7 +188,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 		screen.Count(len(skipped), "skipped event", "skipped events"),
 	}, ", ")
 
-	foreign, err := admin.ListForeign(s.bounded, s.store, s.group)
+	foreign, err := admin.ListForeign(s.ctx, s.store, s.group)
 	if err != nil {
 		return fmt.Errorf("read the group's keys: %w", err)
 	}
@@ -204,14 +207,19 @@ func (s *operation) deleteGroup(dryRun bool) error {
 		return s.Sayf("%v would be deleted: %s", s.group, contents)
 	}
 
-	if err := s.printRecords(snapshot, inspect.PartitionNames(snapshot)); err != nil {
+	if err := s.printRecords(snapshot, s.viewOf(snapshot).IDs()); err != nil {
 		return fmt.Errorf("nothing was deleted: %w", err)
 	}
 
-	switch err := admin.DeleteGroup(s.bounded, s.store, snapshot); {
+	s.stopFollowing()
+
+	switch err := admin.DeleteGroup(s.ctx, s.store, snapshot); {
 	case errors.Is(err, admin.ErrGroupInUse):
 		return &problem.Error{What: "the group has changed, and was not deleted", Err: err,
 			Do: advice.Run("To see its state:", "tenure group show", s.group.String())}
+	case err != nil && s.ctx.Err() != nil:
+		s.Notef("stopped: the group is deleted either in full or not at all. To finish, repeat the command.")
+		return err
 	case err != nil:
 		return fmt.Errorf("delete the group: %w", err)
 	}
@@ -223,30 +231,41 @@ func (s *operation) deleteGroup(dryRun bool) error {
 
 // noteUnrestorable lists the records that are deleted with a group, and are not in its export. The foreign keys stay.
 func (s *groupScope) noteUnrestorable(snapshot *groups.Snapshot, foreign []string) error {
-	all, _, err := s.store.ListKeys(s.bounded, s.group)
-	if err != nil {
-		return fmt.Errorf("read the group's keys: %w", err)
-	}
-
-	safe := slices.Clone(foreign)
-	printed := exportable(snapshot, inspect.PartitionNames(snapshot))
-	for _, id := range printed {
-		safe = append(safe, s.store.KeysOfRecords(s.group, id)...)
+	isSafe := make(map[string]bool)
+	for _, key := range foreign {
+		isSafe[key] = true
 	}
 
 	// Each line states the kind, and the lines of a job are its list.
+	printed := exportable(snapshot, s.viewOf(snapshot).IDs())
 	if len(printed) > 0 {
-		safe = append(safe, s.store.KindKey(s.group))
+		isSafe[s.store.KindKey(s.group)] = true
 		if snapshot.IsJob() {
-			safe = append(safe, s.store.Session.Keys.Control(s.group, groups.PartitionList))
+			isSafe[s.store.Session.Keys.Control(s.group, groups.PartitionList)] = true
 		}
 	}
 
-	isSafe := lists.KeyBy(safe, func(key string) string { return key })
-	for _, kv := range all {
-		if _, found := isSafe[string(kv.Key)]; !found {
-			s.Notef("an import cannot restore %s: %s", kv.Key, kv.Value)
+	slices.Sort(printed)
+
+	isPrinted := func(key string) bool {
+		// A key that cannot be unescaped is not that of a printed partition.
+		id, _ := url.PathUnescape(path.Base(key))
+		_, hasLine := slices.BinarySearch(printed, id)
+
+		return hasLine && slices.Contains(s.store.KeysOfRecords(s.group, id), key)
+	}
+
+	err := s.store.Scan(s.ctx, s.store.Session.Keys.Group(s.group), func(kvs []*mvccpb.KeyValue) error {
+		for _, kv := range kvs {
+			if key := string(kv.Key); !isSafe[key] && !isPrinted(key) {
+				s.Notef("an import cannot restore %s: %s", kv.Key, kv.Value)
+			}
 		}
+
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("read the group's keys: %w", err)
 	}
 
 	return nil

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -42,8 +43,8 @@ func groupStuckAfterCommand(a *cli.App) *cobra.Command {
 			}
 
 			set := func(s *groupScope) error { return s.setStuckAfter(limit) }
-			return withAnyGroup(command.Context(), a, args[0], func(s *groupScope) error {
-				return s.find(set, func([]*groups.Snapshot) error {
+			return withAnyGroup(command.Context(), a, args[0], noPartitions(), func(s *groupScope) error {
+				return s.find(set, func([]tenure.Group) error {
 					// A short name would create a local group. If a hub's was meant, that would get no limit, and the
 					// short name would then stand for both.
 					if isShortFor(s.called, s.group) {
@@ -82,7 +83,7 @@ func parseStuckAfter(text string) (time.Duration, error) {
 }
 
 func (s *groupScope) setStuckAfter(limit time.Duration) error {
-	if err := admin.SetStuckAfter(s.bounded, s.store, s.group, limit); err != nil {
+	if err := admin.SetStuckAfter(s.ctx, s.store, s.group, limit); err != nil {
 		return fmt.Errorf("set the limit: %w", err)
 	}
 

@@ -1,7 +1,6 @@
 package operatorcmd
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
@@ -10,7 +9,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // This file is what commands do differently after etcd has lost the records of a running group.
@@ -30,14 +28,12 @@ func (s *operation) resumeLost(named []string) error {
 		return s.Sayf("no partition of %v %s", s.group, pausedByLoss)
 	}
 
-	bounded, cancel := context.WithTimeout(s.ctx, limitFor(len(lost)))
-	defer cancel()
+	resumed, err := s.liftPauses(before, lost)
+	s.noteStartOver(before, resumed)
 
-	if err := admin.Resume(bounded, s.store, before, lost...); err != nil {
+	if err != nil {
 		return fmt.Errorf("lift the pauses, of which some may remain: %w", err)
 	}
-
-	s.noteStartOver(before, lost)
 
 	return s.Sayf("resumed %s that the loss had paused: %s", screen.Count(len(lost), "partition", "partitions"),
 		inspect.Some(lost, 8))

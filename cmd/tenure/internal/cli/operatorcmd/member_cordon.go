@@ -34,7 +34,7 @@ func memberCordonCommand(a *cli.App) *cobra.Command {
 }
 
 func (s *operation) cordon(members []string) error {
-	if err := checkKnown(s.mirror.Snapshot(), "member", members...); err != nil && !s.flags.force {
+	if err := s.checkKnown(s.mirror.Snapshot(), "member", members...); err != nil && !s.flags.force {
 		s.Notef("to cordon a member before it joins, add --force")
 		return err
 	}
@@ -57,13 +57,13 @@ func memberUncordonCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) uncordon(members []string) error {
 	before := s.mirror.Snapshot()
-	if err := checkKnown(before, "member", members...); err != nil {
+	if err := s.checkKnown(before, "member", members...); err != nil {
 		return err
 	}
 
 	kinds := []groups.ControlKind{groups.Drain, groups.Cordon}
 	for _, kind := range kinds {
-		if err := admin.RemoveControl(s.bounded, s.store, s.group, kind, members...); err != nil {
+		if err := admin.RemoveControl(s.ctx, s.store, s.group, kind, members...); err != nil {
 			return fmt.Errorf("lift the %s: %w", kind, err)
 		}
 	}
@@ -96,7 +96,7 @@ func memberDrainCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) drain(members []string) error {
 	before := s.mirror.Snapshot()
-	if err := checkKnown(before, "member", members...); err != nil {
+	if err := s.checkKnown(before, "member", members...); err != nil {
 		return err
 	}
 

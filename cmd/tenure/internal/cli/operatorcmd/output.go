@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -21,6 +22,9 @@ type outputFlags struct {
 
 	// changes returns what --watch prints. If it is nil, the command has no --watch flag.
 	changes func(before, after *groups.Snapshot, names inspect.Names, now time.Time) []inspect.Change
+
+	// needs returns the records to read, given the arguments after GROUP. If it is nil, the command reads all.
+	needs func(args []string) needs
 }
 
 func (f *outputFlags) define(command *cobra.Command) {
@@ -64,7 +68,12 @@ func viewCommand(
 ) *cobra.Command {
 	f.define(command)
 	command.RunE = func(command *cobra.Command, args []string) error {
-		return withGroup(command.Context(), a, args[0], func(s *groupScope) error {
+		needed := wholeGroup()
+		if f.needs != nil {
+			needed = f.needs(args[1:])
+		}
+
+		return withGroup(command.Context(), a, args[0], needed, func(s *groupScope) error {
 			if f.watch {
 				return s.showChanges(f)
 			}
@@ -122,23 +131,28 @@ func (s *groupScope) showChanges(f *outputFlags) error {
 			return fmt.Errorf("follow the group: %w", err)
 		}
 
+		began := time.Now()
 		after := s.mirror.Snapshot()
 		if after.LaterFormat != nil {
 			return after.LaterFormat
 		}
 
-		// JSON has the owner IDs.
-		var names inspect.Names
-		if f.output != cli.OutputJSON {
-			names = s.NewPage(cli.WidthOf(s.Stdout)).NamesOf(before, after)
+		// JSON has the owner IDs. Names take a look at every partition, and most snapshots differ only in checkpoints.
+		changes := f.changes(before, after, inspect.Names{}, began)
+		if len(changes) > 0 && f.output != cli.OutputJSON {
+			changes = f.changes(before, after, s.NewPage(cli.WidthOf(s.Stdout)).NamesOf(before, after), began)
 		}
 
-		for _, change := range f.changes(before, after, names, time.Now()) {
+		// The time that a slow reader of the output takes must not count.
+		rest := restAfter(after, time.Since(began))
+
+		for _, change := range changes {
 			if err := show(s.App, f, change, func(page *inspect.Page) { page.Linef("%v", change) }); err != nil {
 				return err
 			}
 		}
 
 		before = after
+		background.Pause(s.ctx, rest)
 	}
 }

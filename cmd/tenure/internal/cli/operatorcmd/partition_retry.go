@@ -33,7 +33,9 @@ job's next run.
 ` + undoHelp
 
 func partitionRetryCommand(a *cli.App) *cobra.Command {
-	f := operatorFlags{until: "their handlers have restarted", doing: "retrying", request: "retry"}
+	f := operatorFlags{
+		namesPartitions: true, until: "their handlers have restarted", doing: "retrying", request: "retry",
+	}
 	command := operatorCommand(a, &f, &cobra.Command{
 		Use:   "retry",
 		Short: "Retry failing or delayed partitions, or failed parts of a job",
@@ -50,7 +52,7 @@ func partitionRetryCommand(a *cli.App) *cobra.Command {
 
 func (s *operation) retry(names []string) error {
 	snapshot := s.mirror.Snapshot()
-	if err := checkKnown(snapshot, "partition", names...); err != nil {
+	if err := s.checkKnown(snapshot, "partition", names...); err != nil {
 		return err
 	}
 
@@ -99,7 +101,7 @@ func (s *operation) retry(names []string) error {
 	}
 
 	// That these are healthy is no success: their owners may not have reported a failure or a delay yet.
-	others := lists.Filter(ids, func(id string) bool { return !slices.Contains(retried, id) })
+	others := lists.Without(ids, retried)
 	if len(others) == 0 {
 		return nil
 	}
@@ -168,7 +170,7 @@ func (s *operation) restartFailing(since *groups.Snapshot, ids []string) (failin
 
 	// The backoff is only in the owner's memory, and ends with the ownership. The partition stays assigned, so the same
 	// member claims it again. If it has already done so, the fence leaves the new claim alone.
-	if err := admin.DeleteOwnerships(s.bounded, s.store, owned...); err != nil {
+	if err := admin.DeleteOwnerships(s.ctx, s.store, owned...); err != nil {
 		return nil, fmt.Errorf("restart the handlers: %w", err)
 	}
 
@@ -198,12 +200,12 @@ func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried [
 
 // retryParts retries the parts of a job that have failed, permanently or in their latest attempt, and returns them.
 func (s *operation) retryParts(since *groups.Snapshot, ids []string) (retried []string, err error) {
-	if err := s.store.RetryParts(s.bounded, since, ids); err != nil {
+	if err := s.store.RetryParts(s.ctx, since, ids); err != nil {
 		return nil, fmt.Errorf("retry the parts: %w", err)
 	}
 
 	for _, id := range ids {
-		wasDelayed, err := admin.EndDelay(s.bounded, s.store, since, id)
+		wasDelayed, err := admin.EndDelay(s.ctx, s.store, since, id)
 		if err != nil {
 			return nil, fmt.Errorf("end the delay of part %s: %w", id, err)
 		}

@@ -3,6 +3,7 @@ package operatorcmd
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/top"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 const topHelp = `Watch a group live: its partitions with their owners, rates and checkpoints, its members with their
@@ -107,7 +109,7 @@ func runTop(ctx context.Context, a *cli.App, source *consume.Flags, args []strin
 	}
 
 	if len(args) > 0 {
-		return withGroup(ctx, a, args[0], show)
+		return withGroup(ctx, a, args[0], wholeGroup(), show)
 	}
 
 	group, err := onlyGroup(ctx, a)
@@ -115,22 +117,27 @@ func runTop(ctx context.Context, a *cli.App, source *consume.Flags, args []strin
 		return err
 	}
 
-	return withGroup(ctx, a, group, show)
+	return withGroup(ctx, a, group, wholeGroup(), show)
 }
 
 // onlyGroup returns the only group. If there are several, it lists them, and returns "".
 func onlyGroup(ctx context.Context, a *cli.App) (group string, err error) {
 	err = a.WithReader(ctx, func(store *groups.Store) error {
-		all, err := listGroups(ctx, store)
+		names, err := admin.ListNames(ctx, store)
 		switch {
 		case err != nil:
-			return err
-		case len(all) == 0:
+			return fmt.Errorf("list the groups: %w", err)
+		case len(names) == 0:
 			return problem.MisuseWith("there are no groups under "+a.Etcd.Prefix,
 				advice.Help("Check --prefix, or start a member first. See:", "tenure run"))
-		case len(all) == 1:
-			group = all[0].Group.String()
+		case len(names) == 1:
+			group = names[0].String()
 			return nil
+		}
+
+		all, err := listGroups(ctx, store)
+		if err != nil {
+			return err
 		}
 
 		if err := showGroups(ctx, a, store, &outputFlags{}, all); err != nil {
