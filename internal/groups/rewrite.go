@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -101,20 +102,25 @@ func (s *Store) RewriteRecords(
 	defer leave()
 
 	// A transaction alerts each owner whose partitions it takes, so group the checkpoints by owner.
-	ownerOf := func(r PartitionRecords) string { return since.Ownerships.Get(r.Checkpoint.PartitionID).OwnerID }
-	all = slices.SortedStableFunc(slices.Values(all), func(a, b PartitionRecords) int {
-		return strings.Compare(ownerOf(a), ownerOf(b))
-	})
+	order := byOwner(since, all)
 
 	next := *options
 	for done := 0; done < len(all); {
-		n, err := s.rewriteSome(ctx, since, all[done:], next)
+		// Each takes at least two operations. If we prepared all that are left, a large rewrite would take quadratic time.
+		maxOps, _ := s.Session.Txn.Limits.Get()
+
+		var batch []PartitionRecords
+		for _, i := range order[done:min(done+max(1, maxOps/2), len(all))] {
+			batch = append(batch, all[i])
+		}
+
+		n, err := s.rewriteSome(ctx, since, batch, next)
 		if err != nil {
 			return fmt.Errorf("%d of %d checkpoints were rewritten: %w", done, len(all), err)
 		}
 
 		if options.Progress != nil {
-			options.Progress(all[done : done+n])
+			options.Progress(batch[:n])
 		}
 
 		next.Ops = nil
@@ -122,6 +128,22 @@ func (s *Store) RewriteRecords(
 	}
 
 	return nil
+}
+
+// byOwner returns the indexes of records, sorted by the owners of their partitions, and otherwise in order. Sorting the
+// records themselves would need a copy of each.
+func byOwner(since *Snapshot, all []PartitionRecords) (order []int) {
+	indexes := make(map[string][]int)
+	for i := range all {
+		owner := since.Ownerships.Get(all[i].Checkpoint.PartitionID).OwnerID
+		indexes[owner] = append(indexes[owner], i)
+	}
+
+	for _, owner := range slices.Sorted(maps.Keys(indexes)) {
+		order = append(order, indexes[owner]...)
+	}
+
+	return order
 }
 
 func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, options *RewriteOptions) error {
@@ -171,10 +193,6 @@ func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, option
 func (s *Store) rewriteSome(
 	ctx context.Context, since *Snapshot, targets []PartitionRecords, options RewriteOptions,
 ) (int, error) {
-	// Each takes at least one operation. If we prepared all that are left, a large rewrite would take quadratic time.
-	maxOps, _ := s.Session.Txn.Limits.Get()
-	targets = targets[:min(len(targets), maxOps)]
-
 	all := make([]rewrite, len(targets))
 	for i, target := range targets {
 		c := target.Checkpoint

@@ -89,6 +89,9 @@ func writeLines(w io.Writer, all []groups.PartitionRecords, supersedes bool) err
 	out := bufio.NewWriter(w)
 	encoder := jsontext.NewEncoder(screen.Escaping(out))
 
+	// Marshalers cache what they learn about each type, so all lines share them.
+	integers := json.WithMarshalers(screen.Integers())
+
 	for _, r := range all {
 		c := r.Checkpoint
 		l := line{Result: r.Finished, Attempts: r.Attempts, Kind: r.Kind, Removed: r.Removed, Supersedes: supersedes}
@@ -106,7 +109,7 @@ func writeLines(w io.Writer, all []groups.PartitionRecords, supersedes bool) err
 			l.Result = nil
 		}
 
-		if err := json.MarshalEncode(encoder, l, json.WithMarshalers(screen.Integers())); err != nil {
+		if err := json.MarshalEncode(encoder, l, integers); err != nil {
 			return fmt.Errorf("write a checkpoint: %w", err)
 		}
 	}
@@ -130,7 +133,10 @@ func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 
 	var all []groups.PartitionRecords
 	var invalid []error
-	lineOf := make(map[partition]int)
+
+	type place struct{ line, index int }
+	places := make(map[partition]place)
+	options := parseOptions()
 
 	for values := newValueReader(r); len(invalid) < maxErrors; {
 		value, number, err := values.next()
@@ -143,27 +149,23 @@ func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 			break
 		}
 
-		records, supersedes, err := parse(value)
+		records, supersedes, err := parse(value, options)
 		c := records.Checkpoint
 		key := partition{group: c.Group, id: c.PartitionID}
 
-		switch {
+		switch earlier, isRepeated := places[key]; {
 		case err != nil:
-		case supersedes:
-			all = slices.DeleteFunc(all, func(r groups.PartitionRecords) bool {
-				return r.Checkpoint.Group == c.Group && r.Checkpoint.PartitionID == c.PartitionID
-			})
-		case lineOf[key] > 0:
-			err = fmt.Errorf("partition %q is already in line %d", c.PartitionID, lineOf[key])
-		}
-
-		if err != nil {
 			invalid = append(invalid, fmt.Errorf("line %d: %w", number, err))
-			continue
+		case !isRepeated:
+			places[key] = place{line: number, index: len(all)}
+			all = append(all, records)
+		case supersedes:
+			places[key] = place{line: number, index: earlier.index}
+			all[earlier.index] = records
+		default:
+			invalid = append(invalid,
+				fmt.Errorf("line %d: partition %q is already in line %d", number, c.PartitionID, earlier.line))
 		}
-
-		lineOf[key] = number
-		all = append(all, records)
 	}
 
 	if len(invalid) > 0 {
@@ -173,8 +175,8 @@ func ReadLines(r io.Reader) ([]groups.PartitionRecords, error) {
 	return all, nil
 }
 
-// parse parses a line.
-func parse(text []byte) (_ groups.PartitionRecords, supersedes bool, _ error) {
+// parseOptions returns the options for parse.
+func parseOptions() json.Options { //nolint:ireturn // The package has no other type for options.
 	// Tools in languages with 64-bit integers may write large numbers without quotes.
 	eitherForm := json.UnmarshalFunc(func(value []byte, n *int64) error {
 		var ok bool
@@ -186,8 +188,13 @@ func parse(text []byte) (_ groups.PartitionRecords, supersedes bool, _ error) {
 		return nil
 	})
 
+	return json.JoinOptions(json.RejectUnknownMembers(true), json.WithUnmarshalers(eitherForm))
+}
+
+// parse parses a line.
+func parse(text []byte, options json.Options) (_ groups.PartitionRecords, supersedes bool, _ error) {
 	var l line
-	if err := json.Unmarshal(text, &l, json.RejectUnknownMembers(true), json.WithUnmarshalers(eitherForm)); err != nil {
+	if err := json.Unmarshal(text, &l, options); err != nil {
 		return groups.PartitionRecords{}, false, fmt.Errorf("not a checkpoint: %w", err)
 	}
 

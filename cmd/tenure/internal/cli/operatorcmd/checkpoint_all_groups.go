@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -16,7 +18,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -50,20 +51,22 @@ func exportAllGroups(ctx context.Context, a *cli.App, file string, f exportFlags
 		}
 
 		if file == "-" {
-			return transfer.WriteLines(a.Stdout, recordsOf(all))
+			return writeGroups(a.Stdout, all)
 		}
 
 		return exportToFile(a, file, all...)
 	})
 }
 
-// recordsOf returns the records of all partitions, group by group.
-func recordsOf(snapshots []*groups.Snapshot) (all []groups.PartitionRecords) {
+// writeGroups writes the records of all partitions, group by group.
+func writeGroups(w io.Writer, snapshots []*groups.Snapshot) error {
 	for _, snapshot := range snapshots {
-		all = append(all, lists.Map(inspect.PartitionNames(snapshot), snapshot.RecordsOf)...)
+		if err := writeRecords(w, snapshot, inspect.PartitionNames(snapshot)); err != nil {
+			return err
+		}
 	}
 
-	return all
+	return nil
 }
 
 // byGroup splits records by the name of their group.
@@ -81,11 +84,12 @@ func byGroup(all []groups.PartitionRecords) map[string][]groups.PartitionRecords
 func (f *importFlags) selectGroup(
 	a *cli.App, all []groups.PartitionRecords, called, file string,
 ) ([]groups.PartitionRecords, error) {
-	split := byGroup(all)
-	if len(split) == 1 {
+	isOfAnother := func(r groups.PartitionRecords) bool { return r.Checkpoint.Group != all[0].Checkpoint.Group }
+	if !slices.ContainsFunc(all, isOfAnother) {
 		return all, nil
 	}
 
+	split := byGroup(all)
 	names := inspect.Sorted(split)
 	if f.anyGroup {
 		return nil, problem.Misuse("--any-group needs a file with one group, but "+file+" has "+inspect.Some(names, 8),
@@ -127,7 +131,7 @@ func importAllGroups(command *cobra.Command, a *cli.App, f *importFlags, file st
 		return err
 	}
 
-	all, err := readFile(file)
+	all, err := f.readFile(file)
 	if err != nil {
 		return err
 	}

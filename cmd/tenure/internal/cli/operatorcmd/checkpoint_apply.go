@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/tenure-go/tenure"
@@ -39,7 +40,10 @@ func (s *groupScope) applyPlan(r rewrite, p plan) error {
 		}
 	}
 
-	r.targets = lists.Map(changes, func(c change) target { return *c.next })
+	// The plan keeps the old slice alive, so avoid a copy if possible.
+	if len(changes) < len(r.targets) {
+		r.targets = lists.Map(changes, func(c change) target { return *c.next })
+	}
 
 	return s.write(r)
 }
@@ -156,10 +160,15 @@ func (s *groupScope) deriveAgain(r *rewrite) error {
 
 // printRecords prints the records of partitions to standard output, in the format of an export.
 func (s *groupScope) printRecords(since *groups.Snapshot, ids []string) error {
+	return writeRecords(s.Stdout, since, exportable(since, ids))
+}
+
+// writeRecords writes the records of partitions in the format of an export, without copying all of them first.
+func writeRecords(w io.Writer, since *groups.Snapshot, ids []string) error {
 	const linesAtOnce = 10_000
 
-	for some := range slices.Chunk(exportable(since, ids), linesAtOnce) {
-		if err := transfer.WriteLines(s.Stdout, lists.Map(some, since.RecordsOf)); err != nil {
+	for some := range slices.Chunk(ids, linesAtOnce) {
+		if err := transfer.WriteLines(w, lists.Map(some, since.RecordsOf)); err != nil {
 			return err
 		}
 	}
