@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 )
 
 // writeWindow is how long the doctor counts the checkpoints of running fleets. It equals the default checkpoint
@@ -25,10 +26,14 @@ const (
 
 // sample takes a sample of etcd's database, and reports whether any partition has an owner.
 func (e *examination) sample(ctx context.Context, previous cluster.Sample) (s cluster.Sample, owned bool, err error) {
-	all, err := e.listGroups(ctx)
+	e.unused = nil
+
+	all, err := admin.ListGroups(ctx, e.Store)
 	if err != nil {
 		return s, false, err
 	}
+
+	e.unused = all
 
 	// A sample takes up to 64 small requests.
 	bounded, cancel := context.WithTimeout(ctx, 2*requestTimeout)

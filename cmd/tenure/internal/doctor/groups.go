@@ -7,13 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
@@ -26,7 +24,7 @@ const rebalanceTime = 3 * time.Second
 
 // groups examines all groups. If it finds problems, it checks again after [rebalanceTime], because some are transient.
 func (e *examination) groups(ctx context.Context) {
-	all, err := e.listGroups(ctx)
+	all, err := e.firstLook(ctx)
 	if err != nil {
 		e.report(inspect.Problem, "groups", "cannot be read: "+err.Error(), "")
 		return
@@ -46,7 +44,7 @@ func (e *examination) groups(ctx context.Context) {
 				return
 			}
 
-			again, err := e.listGroups(ctx)
+			again, err := admin.ListGroups(ctx, e.Store)
 			if err == nil {
 				all = again
 			}
@@ -55,10 +53,9 @@ func (e *examination) groups(ctx context.Context) {
 		}
 	}
 
-	bounded, cancel := context.WithTimeout(ctx, cluster.ReadLimit)
-	defer cancel()
+	admin.Recall(ctx, e.Store, e.Stale, all...)
 
-	admin.Recall(bounded, e.Store, e.Stale, all...)
+	var departed []departures
 
 	for _, s := range all {
 		// If the group was created during the pause, we cannot tell which of its states are transient.
@@ -78,16 +75,23 @@ func (e *examination) groups(ctx context.Context) {
 		if s.LaterFormat == nil {
 			e.skippedEvents(keys, s.Group)
 			e.listSize(s)
+			departed = append(departed, departuresOf(v))
 		}
 	}
+
+	e.findings = append(e.findings, judgeDepartures(e.space, departed)...)
 }
 
-// listGroups returns all groups. The store would retry that forever.
-func (e *examination) listGroups(ctx context.Context) ([]*groups.Snapshot, error) {
-	bounded, cancel := context.WithTimeout(ctx, cluster.ReadLimit)
-	defer cancel()
+// firstLook returns all groups.
+func (e *examination) firstLook(ctx context.Context) ([]*groups.Snapshot, error) {
+	all := e.unused
+	if all == nil {
+		return admin.ListGroups(ctx, e.Store)
+	}
 
-	return admin.ListGroups(bounded, e.Store)
+	e.unused = nil
+
+	return all, nil
 }
 
 // defaultMaxRequestBytes is the default of etcd's --max-request-bytes. etcd does not report its setting.
@@ -153,25 +157,30 @@ func (e *examination) reportSummary(v *inspect.View) {
 	e.report(inspect.OK, g.Group, text, "")
 }
 
-// listKeys returns all keys under the prefix, sorted, at the revision of the snapshots.
-func (e *examination) listKeys(ctx context.Context, all []*groups.Snapshot) []string {
+// listKeys returns keys under the prefix, sorted, at the revision of the snapshots. It omits most of those that the
+// snapshots have, and so has all skipped events, and all keys of no group.
+func (e *examination) listKeys(ctx context.Context, all []*groups.Snapshot) (keys []string) {
 	revision := int64(0)
+	skipped := make(map[tenure.Group]string)
+
 	for _, s := range all {
 		revision = s.Revision
+		skipped[s.Group] = e.Store.SkippedPrefix(s.Group)
 	}
 
-	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-
 	// If we read the current revision, the keys of a group that was created since the snapshots would look foreign.
-	listed, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(),
-		clientv3.WithRev(revision))
+	err := admin.SkimKeys(ctx, e.Store, revision, func(key string) string {
+		keys = append(keys, key)
+		group, _ := e.Store.Session.Keys.GroupOf(key)
+
+		return skipped[group]
+	})
 	if err != nil {
 		// The keys lead only to notes, so a failure to list them is not worth a finding.
 		return nil
 	}
 
-	return lists.Map(listed.Kvs, func(kv *mvccpb.KeyValue) string { return string(kv.Key) })
+	return keys
 }
 
 // skippedEvents reports a group's skipped events. keys is sorted.
