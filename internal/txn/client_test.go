@@ -102,3 +102,33 @@ func TestRetry_ExplainsTimeoutsOfStarvedProcess(t *testing.T) {
 		require.NotContains(t, c.Err().Error(), "etcd")
 	})
 }
+
+// A call may take any time while its requests succeed. One that keeps failing ends it, with its cause.
+func TestRetry_LimitsEachRequest(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := NewClient(new(clientv3.Client), zap.NewNop())
+		c.RequestLimit = time.Minute
+
+		failFor := func(d time.Duration) error {
+			began := time.Now()
+			_, err := Retry(t.Context(), c, func(context.Context) (bool, error) {
+				if time.Since(began) < d {
+					return false, rpctypes.ErrNoSpace
+				}
+
+				return true, nil
+			})
+
+			return err
+		}
+
+		for range 3 {
+			require.NoError(t, failFor(50*time.Second))
+		}
+
+		err := failFor(time.Hour)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorIs(t, err, tenure.ErrNoSpace)
+	})
+}

@@ -1,0 +1,43 @@
+package transfer
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// pipe is a file that cannot seek.
+type pipe struct{ io.Reader }
+
+func (pipe) Seek(int64, int) (int64, error) { return 0, errors.ErrUnsupported }
+
+func TestLimits_Check(t *testing.T) {
+	t.Parallel()
+
+	limits := Limits{Lines: 3, Bytes: 1 << 20}
+
+	for name, open := range map[string]func(string) io.ReadSeeker{
+		"file": func(text string) io.ReadSeeker { return strings.NewReader(text) },
+		"pipe": func(text string) io.ReadSeeker { return pipe{strings.NewReader(text)} },
+	} {
+		// The caller gets all of the text, even after a syntax error.
+		for _, text := range []string{"", "{}\n{\n}\n{}\n", "{}\n?" + strings.Repeat(" ", 100_000)} {
+			checked, err := limits.Check(open(text))
+			require.NoError(t, err, name)
+
+			read, err := io.ReadAll(checked)
+			require.NoError(t, err, name)
+			require.Equal(t, text, string(read), name)
+		}
+
+		_, err := limits.Check(open("{}\n{}\n{}\n{}\n"))
+		require.ErrorIs(t, err, ErrTooLarge, name)
+		require.ErrorContains(t, err, "3 lines", name)
+
+		_, err = limits.Check(open("{}" + strings.Repeat(" ", 1<<20)))
+		require.ErrorContains(t, err, "the limit is 1 MiB", name)
+	}
+}
