@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -204,7 +205,13 @@ func TestPartitionPause_AllPausesRunningPartitionsLast(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 
-	// Partition 0 has an owner, and partition 11 has none.
+	// Partition 0 has an owner. More partitions than fit into a transaction have none, such as 11.
+	var ids []string
+	for i := range 150 {
+		ids = append(ids, strconv.Itoa(i))
+	}
+
+	s.put(billingKeys+"control/partitions", `{"partitions":["`+strings.Join(ids, `","`)+`"]}`)
 	s.operate("partition pause orders/billing --all --timeout 0").require(t, exitOK)
 
 	pausedAt := func(id string) int64 {
