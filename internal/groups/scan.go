@@ -23,20 +23,10 @@ func (s *Store) Scan(ctx context.Context, prefix string, each func([]*mvccpb.Key
 	}
 	defer leave()
 
-	end := clientv3.WithRange(clientv3.GetPrefixRangeEnd(prefix))
+	pages := session.Pages{From: prefix, To: clientv3.GetPrefixRangeEnd(prefix), Size: session.PageSize, Fresh: true}
+	_, err = s.Session.ListPages(ctx, pages, each)
 
-	for from := prefix; ; {
-		page, err := s.Session.Txn.Get(ctx, from, end, clientv3.WithLimit(session.PageSize))
-		if err != nil {
-			return err
-		}
-
-		if err := each(page.Kvs); err != nil || !page.More {
-			return err
-		}
-
-		from = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
-	}
+	return err
 }
 
 // WithCheckpoints returns a copy of a snapshot without checkpoints that has these, which were read later.
