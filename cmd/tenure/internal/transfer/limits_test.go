@@ -41,3 +41,13 @@ func TestLimits_Check(t *testing.T) {
 		require.ErrorContains(t, err, "the limit is 1 MiB", name)
 	}
 }
+
+func TestReadLines_StatesLimitOfLongLineThatIsNoJSON(t *testing.T) {
+	t.Parallel()
+
+	_, err := ReadLines(strings.NewReader(strings.Repeat("x", maxLine+1)))
+	require.ErrorContains(t, err, "line 1: not a checkpoint: it is longer than 2 MiB")
+
+	_, err = ReadLines(strings.NewReader(strings.Repeat("x\n", maxLine)))
+	require.ErrorContains(t, err, "invalid character")
+}
