@@ -85,7 +85,7 @@ func (s *groupScope) writeUntilDone(r rewrite) error {
 	races := 0
 	isWritten := make(map[string]bool)
 
-	progress := func(written []groups.PartitionRecords) {
+	count := func(written []groups.PartitionRecords) {
 		ids := lists.Map(written, func(records groups.PartitionRecords) string { return records.Checkpoint.PartitionID })
 		for _, id := range ids {
 			isWritten[id] = true
@@ -96,7 +96,7 @@ func (s *groupScope) writeUntilDone(r rewrite) error {
 	}
 
 	for {
-		err := s.writeOnce(r, progress)
+		err := s.writeOnce(r, count)
 		hasLostRace := errors.Is(err, tenure.ErrCheckpointConflict) && !errors.Is(err, tenure.ErrOutcomeUnknown)
 		if !hasLostRace || r.derive == nil || !r.force {
 			return explainRewrite(err, r.force)
@@ -119,9 +119,9 @@ func (s *groupScope) writeUntilDone(r rewrite) error {
 }
 
 // writeOnce stores the targets of a rewrite, up to the first transaction that fails.
-func (s *groupScope) writeOnce(r rewrite, progress func([]groups.PartitionRecords)) error {
+func (s *groupScope) writeOnce(r rewrite, count func([]groups.PartitionRecords)) error {
 	next := lists.Map(r.targets, func(t target) groups.PartitionRecords { return t.PartitionRecords })
-	options := &groups.RewriteOptions{TakeAway: r.force, Overwrite: r.derive == nil, Ops: r.ops, Progress: progress}
+	options := &groups.RewriteOptions{TakeAway: r.force, Overwrite: r.derive == nil, Ops: r.ops, Progress: count}
 
 	return s.store.RewriteRecords(s.ctx, r.since, next, options)
 }
