@@ -102,7 +102,7 @@ func (s *Store) RewriteRecords(
 	defer leave()
 
 	// A transaction alerts each owner whose partitions it takes, so group the checkpoints by owner.
-	order := byOwner(since, all)
+	order := orderByOwner(since, all)
 
 	next := *options
 	for done := 0; done < len(all); {
@@ -130,9 +130,9 @@ func (s *Store) RewriteRecords(
 	return nil
 }
 
-// byOwner returns the indexes of records, sorted by the owners of their partitions, and otherwise in order. Sorting the
-// records themselves would need a copy of each.
-func byOwner(since *Snapshot, all []PartitionRecords) (order []int) {
+// orderByOwner returns the indexes of records, sorted by the owners of their partitions, and otherwise in order.
+// Sorting the records themselves would need a copy of each.
+func orderByOwner(since *Snapshot, all []PartitionRecords) (order []int) {
 	indexes := make(map[string][]int)
 	for i := range all {
 		owner := since.Ownerships.Get(all[i].Checkpoint.PartitionID).OwnerID
