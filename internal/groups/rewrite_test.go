@@ -92,7 +92,7 @@ func TestRewriteCheckpoints_RewindsAndDeletes(t *testing.T) {
 	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), r.read(), wanted, &RewriteOptions{
 		TakeAway: true, Progress: func(written []PartitionRecords) { told = append(told, len(written)) },
 	}))
-	require.Equal(t, []int{64, 63, 23}, told, "two operations each, of at most 128")
+	require.Equal(t, []int{64, 64, 22}, told, "two operations each, of at most 128")
 	require.Equal(t, before+3, revisionNow(t, r.client))
 	stored := r.stored()
 	require.Len(t, stored, partitions-partitions/10)
