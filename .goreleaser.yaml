@@ -29,6 +29,7 @@ archives:
     wrap_in_directory: true
     files:
       - LICENSE
+      - { src: cmd/tenure/internal/monitor/page/lib/*.LICENSE, dst: licenses, strip_parent: true }
       - README.md
       - CHANGELOG.md
       - { src: bin/release/man/*, dst: man, strip_parent: true }

@@ -92,8 +92,9 @@ func TestGroupNames_ExactSpellingComesFirst(t *testing.T) {
 
 	address := etcdtest.FreeAddress(t)
 	onTerminal(t, "monitor", "--endpoints", s.fleet.endpoints, "--metrics-addr", address)
-	awaitBody(t, "http://"+address+"/state?group="+exact, `"sequence_number":812`)
-	awaitBody(t, "http://"+address+"/state?group=BROKER/orderevents/billing", `"sequence_number":7`)
+	awaitBody(t, "http://"+address+"/state?partition=0&group="+exact, `"sequence_number":812`)
+	awaitBody(t, "http://"+address+"/state?partition=0&group="+folded, `"sequence_number":7`)
+	awaitBody(t, "http://"+address+"/state?group=BROKER/orderevents/billing", `"moved":{"group":"`+folded+`"}`)
 }
 
 func TestGroupNames_ImportKeepsSpelling(t *testing.T) {

@@ -93,7 +93,8 @@ func TestLag_IsVisibleWhileOwned(t *testing.T) {
 	awaitBody(t, "http://"+address+"/metrics", `partition_lag_events{group="local/redis/orders",partition="1"} 700`)
 	awaitBody(t, replicas, `{"replicas":1}`) // and not 1.4, because both partitions fail
 	awaitBody(t, "http://"+address+"/state?group=local/redis/orders", `"lag":700`)
-	awaitBody(t, "http://"+address+"/state?group=local/redis/orders", `"sequence_number":"1152921504606846977"`)
+	awaitBody(t, "http://"+address+"/state?group=local/redis/orders&partition=1",
+		`"sequence_number":"1152921504606846977"`)
 	require.Contains(t, f.operate("partition list redis/orders -o json").stdout, `"lag": 700`)
 
 	member, err := etcdtest.NewClient(t, strings.Split(f.endpoints, ",")).

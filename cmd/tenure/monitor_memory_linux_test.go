@@ -61,7 +61,7 @@ func TestMonitor_StaysWithinChartsMemoryForLargestJob(t *testing.T) {
 	pages := make([]jobPage, 10)
 	var requests errgroup.Group
 	for i := range pages {
-		requests.Go(func() error { return pages[i].load("http://" + address + "/state?group=export/may") })
+		requests.Go(func() error { return pages[i].load("http://" + address + "/state?group=local/export/may") })
 	}
 
 	require.NoError(t, requests.Wait())
@@ -73,18 +73,18 @@ func TestMonitor_StaysWithinChartsMemoryForLargestJob(t *testing.T) {
 	t.Logf("the peak was %d MiB", peak>>10)
 	require.Less(t, peak>>10, 256)
 
-	// The page counts all parts, says that it omits most, and shows the failed one.
-	page := pages[0]
-	require.Equal(t, jobCounts{Partitions: 100_000, Finished: 90_000, Failed: 1, Unowned: 9_999}, page.Group)
-	require.Equal(t, "this page shows 10,000 of 100,000 partitions, failing ones first", page.Findings[0].What)
-	require.Contains(t, page.Partitions, jobRow{Partition: "99999", State: "FAILED"})
+	// The page counts all parts, and shows the failed one first.
+	page := pages[0].Group
+	require.Equal(t, jobCounts{Partitions: 100_000, Finished: 90_000, Failed: 1, Unowned: 9_999}, page.Summary)
+	require.Equal(t, jobRow{Partition: "99999", State: "FAILED"}, page.Partitions.Rows[0])
 }
 
 // jobPage is a part of what the monitor serves for a job's page.
 type jobPage struct {
-	Group      jobCounts
-	Partitions []jobRow
-	Findings   []struct{ What string }
+	Group struct {
+		Summary    jobCounts
+		Partitions struct{ Rows []jobRow }
+	}
 }
 
 type (

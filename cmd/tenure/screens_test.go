@@ -83,7 +83,7 @@ func TestScreens_AgreeOnStateAndLag(t *testing.T) {
 	f.start("monitor", "--metrics-addr", address).logged("serving page", 1)
 
 	state := "http://" + address + "/state?group=local/orders/idle"
-	awaitBody(t, state, `"lag":0,"controls":[]`)
+	awaitBody(t, state, `"lag":0}`)
 	awaitBody(t, state, `"lag":77,"state":"quiet"`)
 	awaitBody(t, state, `"lag":9,"state":"FAILING"`)
 

@@ -98,7 +98,7 @@ func TestSecrets_RedactedFromWorkerFailures(t *testing.T) {
 	}
 	for address, want := range map[string]bool{private: false, public: true} {
 		require.Eventually(t, func() bool {
-			state := get(address, "/state?group=orders/billing")
+			state := get(address, "/state?group=local/orders/billing&partition=0")
 			return strings.Contains(state, "FAILING") && strings.Contains(state, text) == want
 		}, time.Minute, 50*time.Millisecond)
 		const moves = "/moves?group=orders/billing&partition=0"

@@ -147,7 +147,7 @@ func TestMonitor_AdviceNamesItsPrefix(t *testing.T) {
 	address := etcdtest.FreeAddress(t)
 	(&fleet{t: t, endpoints: s.endpoints}).start("monitor", "--metrics-addr", address, "--prefix", "/staging")
 
-	state := "http://" + address + "/state?group=orders/billing"
+	state := "http://" + address + "/state?group=local/orders/billing"
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, state, nil)
 	require.NoError(t, err)
 	request.Close = true

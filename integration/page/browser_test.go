@@ -165,6 +165,48 @@ func (p *browserPage) Shows(selector, text string) {
 	p.Await(fmt.Sprintf("document.querySelector(%q).innerText.includes(%q)", selector, text))
 }
 
+// Lacks waits until the text of an element does not contain text.
+func (p *browserPage) Lacks(selector, text string) {
+	p.tb.Helper()
+	p.Await(fmt.Sprintf("!document.querySelector(%q).innerText.includes(%q)", selector, text))
+}
+
+// Open changes the fragment of the page's address.
+func (p *browserPage) Open(fragment string) {
+	p.tb.Helper()
+	p.Run(fmt.Sprintf("location.hash = %q", fragment), nil)
+}
+
+// Click waits for an element, and clicks it.
+func (p *browserPage) Click(selector string) {
+	p.tb.Helper()
+	p.Await(fmt.Sprintf("(document.querySelector(%q).click(), true)", selector))
+}
+
+// Reload loads the page again, and waits until it has its content.
+func (p *browserPage) Reload() {
+	p.tb.Helper()
+	p.Call("Page.enable", map[string]any{}, nil)
+
+	// The event may come before the response.
+	p.calls++
+	require.NoError(p.tb, p.connection.WriteJSON(map[string]any{"id": p.calls, "method": "Page.reload"}))
+
+	for event := (struct{ Method string }{}); event.Method != "Page.loadEventFired"; {
+		require.NoError(p.tb, p.connection.ReadJSON(&event))
+	}
+
+	p.Shows("#live", "live")
+}
+
+// Filter types a text into the page's filter.
+func (p *browserPage) Filter(text string) {
+	p.tb.Helper()
+	p.Await(`document.querySelector(".filter")`)
+	p.Press("/")
+	p.Call("Input.insertText", map[string]any{"text": text}, nil)
+}
+
 // Press presses a key: a character, Tab, Enter or Escape.
 func (p *browserPage) Press(key string) {
 	p.tb.Helper()

@@ -61,7 +61,7 @@ func TestPage_LaysOutFleetOfPods(t *testing.T) {
 	b.Shows("#findings code .word", "--force")
 	for width := 300; width <= 390; width += 10 {
 		b.Look(width, 844, false)
-		b.Await(fmt.Sprintf(`innerWidth === %d && [...document.querySelectorAll("code .word, td.owner")].every((e) => {
+		b.Await(fmt.Sprintf(`innerWidth === %d && [...document.querySelectorAll("code .word, td .owner")].every((e) => {
 			const range = document.createRange();
 			range.selectNodeContents(e);
 			return range.getBoundingClientRect().height < 30;
@@ -74,10 +74,6 @@ func TestPage_LabelsTimelineOfTenants(t *testing.T) {
 	f, b, _, _ := start(t, 1)
 	b.Look(1280, 860, false)
 
-	// The labels are on a canvas, so the test records what the page draws.
-	b.Run(`window.drawn = new Set();
-		CanvasRenderingContext2D.prototype.fillText = (text) => drawn.add(text);`, nil)
-
 	ids := []string{"acme-" + strings.Repeat("holding-", 15) + "europe"}
 	for i := range 51 {
 		ids = append(ids, fmt.Sprintf("tenant-%02d", i))
@@ -86,8 +82,13 @@ func TestPage_LabelsTimelineOfTenants(t *testing.T) {
 	newFakeGroup(t, f.client, "local/tenants/sync").put("control/partitions", map[string]any{"partitions": ids})
 	b.Run(`location.hash = "#/local/tenants/sync"`, nil)
 
-	b.Await(`drawn.size === 52 && drawn.has("tenant-50")`)
-	b.Await(`[...drawn].some((text) => /^acme-.*….*-europe$/.test(text))`)
+	b.Await(`document.querySelectorAll("#chart .label").length === 52`)
+	b.Await(`(() => {
+		const label = document.querySelector("#chart .label");
+		const [start, end] = label.children;
+		return start.scrollWidth > start.clientWidth && end.textContent === "europe" &&
+			end.getBoundingClientRect().right <= label.getBoundingClientRect().right;
+	})()`)
 }
 
 // A partition that no member lists any more needs no owner, so the timeline does not call it unowned.

@@ -71,8 +71,7 @@ func TestMonitor_IdleResourceUsage(t *testing.T) {
 		etag = response.Header.Get("ETag")
 		return string(text)
 	}
-	require.Eventually(t, func() bool { return strings.Count(poll(), `"group":`) == groups }, time.Minute,
-		time.Second)
+	require.Eventually(t, func() bool { return strings.Contains(poll(), `"total":200,`) }, time.Minute, time.Second)
 
 	scrape(t, url+"/metrics") // The memory limit includes what a scrape needs.
 	cpu, _ := usage(t, process)

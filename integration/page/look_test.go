@@ -55,12 +55,18 @@ func TestPictures(t *testing.T) {
 		wait()
 		require.NoError(t, os.WriteFile(filepath.Join(folder, name+".png"), b.Picture(), 0o600))
 	}
-	take("groups-light", 1100, 420, false)
-	take("groups-phone", 390, 844, false)
+	takeAll := func(name string) {
+		t.Helper()
+		for scheme, dark := range map[string]bool{"light": false, "dark": true} {
+			take(name+"-desktop-"+scheme, 1280, 860, dark)
+			take(name+"-phone-"+scheme, 390, 844, dark)
+		}
+	}
+	takeAll("groups")
 	b.Go(url + "/#/shop.servicebus.windows.net/orders/billing")
 	b.Shows("#partitions", "billing-3")
-	b.Run(`document.querySelector("#spans button").click()`, nil) // a minute
-	for step := range 50 {                                        // Members join, leave and crash.
+	b.Run(`document.querySelector("#lengths a").click()`, nil) // a minute
+	for step := range 50 {                                     // Members join, leave and crash.
 		for i := range int64(32) {
 			f.checkpoint(strconv.Itoa(int(i)), 1000+int64(step)*(200+i*7))
 		}
@@ -99,19 +105,25 @@ func TestPictures(t *testing.T) {
 	}
 	f.publishLags()
 	take("group-light", 1280, 750, false)
-	take("group-dark", 1280, 860, true)
-	take("group-phone", 390, 844, true)
-	b.Go(url + "/#/local/invoices/2026-05")
+	takeAll("group")
+	b.Open("#/local/invoices/2026-05")
 	b.Shows("#sums", "Parts done")
 	take("job-light", 1100, 720, false)
-	take("job-phone", 390, 844, true)
-	b.Go(url + "/#/shop.servicebus.windows.net/orders/billing/17")
+	takeAll("job")
+	b.Open("#/shop.servicebus.windows.net/orders/billing/17")
 	b.Shows("#partition .moves", "billing-")
-	take("partition-light", 1280, 800, false)
-	b.Go(url + "/#/shop.servicebus.windows.net/clicks/statistics")
-	b.Shows("#partitions", "billing-11")
-	take("large-dark", 1280, 860, true)
-	take("large-phone", 390, 844, false)
+	takeAll("partition")
+
+	tenants := newFakeGroup(t, client, "local/tenants/sync")
+	ids := tenants.fillTenants(100_000)
+	tenants.put("report/failure/"+ids[71], map[string]any{"owner_id": owner(1), "count": 3, "since": time.Now()})
+	tenants.put("control/pause/"+ids[5], map[string]any{"reason": "unpaid", "set_by": "ann", "set_at": time.Now()})
+	tenants.release(ids[5])
+	b.Open("#/local/tenants/sync")
+	b.Shows("#sums", "Paused")
+	takeAll("tenants")
+	b.Run(`document.querySelector("#partitions").scrollIntoView()`, nil)
+	takeAll("tenants-table")
 }
 
 // publishLags lets each owner report that its partitions are a few seconds behind.

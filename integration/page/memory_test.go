@@ -42,8 +42,8 @@ func TestMonitor_BoundsMemoryOfUnreadResponses(t *testing.T) {
 	limit := number(t, "../../deploy/chart/values.yaml", `(?s)\nmonitor:.*?limits: \{ memory: (\d+)Mi`)
 	etcd := etcdtest.Start(t)
 	f := newFakeGroup(t, etcd.Client(t), group)
-	for i := range 100 { // Long texts quickly make a page large.
-		f.own(strconv.Itoa(i), "billing-0", "", strings.Repeat("x", 50<<10))
+	for i := range 100 { // Long names quickly make a page large.
+		f.own(strconv.Itoa(i)+strings.Repeat("x", 25<<10), "billing-0", "", "")
 	}
 	address, process := monitor(t, etcd.Endpoints())
 	to, err := url.Parse(address)

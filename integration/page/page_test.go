@@ -102,6 +102,7 @@ func monitor(t *testing.T, endpoints []string, args ...string) (url string, proc
 	command := testkit.Command(tenurebin.Path(t), append([]string{
 		"monitor", "--endpoints", strings.Join(endpoints, ","),
 		"--metrics-addr", "127.0.0.1:0", "--log-format", "json"}, args...)...)
+	command.Env = append(os.Environ(), "TZ=America/New_York") // The page must not show this zone.
 	log, err := command.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, command.Start())
@@ -176,7 +177,7 @@ func medianMove(t *testing.T, pause time.Duration) testkit.Interval {
 		b.Run("window.seen", &seen)
 		moves = append(moves, testkit.Interval{Start: committed, Length: time.UnixMilli(seen).Sub(committed)})
 	}
-	b.Shows("#changes", "partition 5 mover-3 → mover-4: to balance")
+	b.Shows("#changes", "partition 5 mover-3 -> mover-4: to balance")
 
 	slices.SortFunc(moves, func(a, b testkit.Interval) int { return cmp.Compare(a.Length, b.Length) })
 	t.Logf("moves were shown after %v to %v", moves[0].Length, moves[len(moves)-1].Length)
@@ -236,7 +237,7 @@ func TestPage_OrdersAndWrapsGroupList(t *testing.T) {
 	b.Run(`location.hash = "#/shop.servicebus.windows.net/orders/warehouse-replenishment"`, nil)
 	b.Shows("#members", "2026.12.23")
 	b.Await(`(() => {
-		const state = [...document.querySelectorAll("#members td")].find((cell) => cell.textContent === "joined");
+		const state = [...document.querySelectorAll("#members td")].find((cell) => cell.innerText === "joined");
 		return state.getBoundingClientRect().right <= document.querySelector("#members").getBoundingClientRect().right;
 	})()`)
 }
@@ -284,9 +285,9 @@ func TestPage_KeyboardNavigation(t *testing.T) {
 	b.Shows("#partition .moves", "billing-2: released by an operator")
 	b.Shows("#partition .moves", "billing-3: it was unowned")
 	b.Press("Escape")
-	b.Await(`document.querySelector("#partition").hidden`)
+	b.Await(`document.querySelector("#partition") === null`)
 	b.Press("Escape")
-	b.Await(`!document.querySelector("#groups").hidden`)
+	b.Await(`document.querySelector("#groups") !== null`)
 }
 
 // A large group fits on a phone in both color schemes, with its problems first.
@@ -297,19 +298,12 @@ func TestPage_LargeGroupFitsPhone(t *testing.T) {
 	b.Run(`location.hash = "#/`+group+`"`, nil)
 	b.Shows("#sums", "1,000 of 1,000")
 	b.Shows("#partitions tbody tr:first-child", "FAILING")
-	const rows = `document.querySelectorAll("#partitions tbody tr").length`
-	b.Await(rows + ` === 50`)
-	for range 2 { // The table expands and collapses.
-		b.Run(`document.querySelector("#partitions .more").click()`, nil)
-		b.Await(rows + ` === 1000`)
-		b.Run(`document.querySelector("#partitions .more").click()`, nil)
-		b.Await(rows + ` === 50`)
-	}
+	b.Shows("#partitions .pager", "1 to 100 of 1,000")
 	var colors [2]string
 	for i, dark := range []bool{false, true} {
 		b.Look(390, 844, dark)
 		b.Await(`innerWidth === 390 && document.documentElement.scrollWidth <= 390`)
-		b.Await(`document.documentElement.scrollHeight < 5000`)
+		b.Await(`document.documentElement.scrollHeight < 6000`)
 		b.Await(`[...document.querySelectorAll("#group .scroll")].every((e) => e.scrollWidth <= e.clientWidth)`)
 		b.Run(`getComputedStyle(document.body).backgroundColor`, &colors[i])
 	}
@@ -321,9 +315,9 @@ func TestPage_WarnsWhenDisconnected(t *testing.T) {
 	_, b, etcd, process := start(t, 4)
 	etcd.Node(0).Stop()
 	b.Shows("#cut", "etcd has not responded for ")
-	b.Await(`stopped > 0 && now() === stopped`) // Times stand still.
+	b.Await(`document.querySelector("main.old") !== null`)
 	etcd.Node(0).Restart()
-	b.Await(`document.querySelector("#cut").hidden`)
+	b.Await(`document.querySelector("#cut li") === null`)
 	require.NoError(t, process.Kill())
 	b.Shows("#cut", "Disconnected from the monitor since")
 	b.Shows("#live", "disconnected")
@@ -364,7 +358,7 @@ func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 
 	// Without the flag, no response contains it.
 	for _, path := range []string{
-		"/state", "/state?group=" + group, "/moves?partition=3&group=" + group, "/metrics", "/readyz",
+		"/state", "/state?partition=2&group=" + group, "/moves?partition=3&group=" + group, "/metrics", "/readyz",
 	} {
 		response, err := http.Get(url + path)
 		require.NoError(t, err)

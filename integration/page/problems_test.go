@@ -54,7 +54,7 @@ func TestPage_ExplainsProblems(t *testing.T) {
 		b.Shows("#cut", "etcd is out of space")
 		b.Shows("#cut", "etcdctl compact ")
 		b.Shows("#live", "etcd has a problem")
-		b.Await(`!document.body.classList.contains("old")`) // The page still shows the present.
+		b.Await(`document.querySelector("main.old") === null`) // The page still shows the present.
 		look("full" + strings.ReplaceAll(address, "#", ""))
 	}
 }

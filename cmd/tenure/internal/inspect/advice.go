@@ -33,7 +33,7 @@ func watchGroup(group string) advice.Advice {
 
 // askHub returns the advice to read the lags of a group from its event hub.
 func askHub(group tenure.Group) advice.Advice {
-	return advice.Run("Lag: unknown. To ask the event hub:", "tenure partition list", group.String()).
+	return advice.Run("Lag: unknown. To ask the event hub:", "tenure partition list", Readable(group.String())).
 		With("--source", "eventhubs")
 }
 
@@ -91,6 +91,11 @@ func (t target) orHelp(step advice.Advice) advice.Advice {
 func (t target) restart() advice.Advice {
 	return t.orHelp(advice.Run("If it hangs, restart it, which discards its work since the last checkpoint:",
 		"tenure partition release", t.operands()...).With("--force"))
+}
+
+// resume returns the advice for partitions that an operator has paused.
+func (t target) resume() advice.Advice {
+	return t.orHelp(advice.Run("To end the pause:", "tenure partition resume", t.operands()...))
 }
 
 // allowSkips returns the advice for partitions that have skipped as many events in a row as they may.

@@ -49,7 +49,8 @@ func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 	ended := func(c groups.Control) groups.Controls {
 		return groups.Controls{Finished: map[string]groups.Control{"0": c}}
 	}
-	var h History
+	var texts []string
+	before := new(groups.Snapshot)
 	for _, s := range []groups.Snapshot{
 		{}, {Ownerships: owned}, {Ownerships: owned, Failures: failures(2)}, {Ownerships: owned, Failures: failures(3)},
 		{Ownerships: owned}, {Controls: ended(groups.Control{Failed: true, Error: "no table"})}, {}, {Ownerships: owned},
@@ -57,13 +58,10 @@ func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 	} {
 		s.Members = members
 		s.Controls.Kind = groups.Job
-		h.Add(&s, time.Now())
-	}
-	var texts []string
-	for _, c := range h.Live(nil, time.Now()).Changes {
-		if c.Partition != "" {
+		for _, c := range PartitionChanges(before, &s, Names{}, time.Now()) {
 			texts = append(texts, c.Text+" ["+cmp.Or(c.Condition, &Condition{State: "-"}).State+"]")
 		}
+		before = &s
 	}
 	require.Equal(t, []string{
 		"is running on a [-]", "is failing: no database [failing]", "is no longer failing []",

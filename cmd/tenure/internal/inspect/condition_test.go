@@ -111,9 +111,10 @@ func TestCondition_HandlerIgnoresItsContext(t *testing.T) {
 
 	// Neither a release nor a stall limit would help.
 	require.Equal(t, []Finding{{
-		Severity: Problem,
-		About:    "local/orders/billing",
-		What:     "partition 7 is failing: its handler ignores its canceled context: stalled",
+		Severity:   Problem,
+		About:      "local/orders/billing",
+		What:       "partition 7 is failing: its handler ignores its canceled context: stalled",
+		Partitions: []string{"7"},
 		Do: Say("It is not retried until that call returns. Restart b, as a liveness probe " +
 			"does after a minute, and make the handler respect its context."),
 	}}, v.Findings(v, time.Now()))

@@ -33,10 +33,13 @@ type Etcd struct {
 	Since time.Time
 }
 
-// Banner returns the etcd problem that every screen shows at the top. Its What is empty if etcd is healthy.
+// Banner returns the etcd problem that every screen shows at the top. Its What is empty if etcd is healthy. Its
+// times are in the zone of now.
 func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	// Read access is enough for a monitor. But if a fleet runs as the same user, its members cannot even join.
 	lacksMembers := func(v *View) bool { return v.Summary.Unowned > 0 && v.Summary.Members == 0 }
+
+	clock := func(t time.Time) string { return t.In(now.Location()).Format("15:04:05 MST") }
 
 	f := Finding{Severity: Problem, About: "etcd"}
 	switch {
@@ -44,13 +47,13 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 		f.What = e.Blocked.What
 		f.Do = e.Blocked.Steps()
 		if !e.Since.IsZero() {
-			f.What += ", since " + e.Since.Format(time.TimeOnly)
+			f.What += ", since " + clock(e.Since)
 		}
 
 		f.What += ". No checkpoint is stored, and no partition moves."
 	case e.Unavailable != nil:
 		f.What = fmt.Sprintf("etcd has not responded for %v. This is how it was at %s.",
-			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
+			now.Sub(e.Last).Truncate(time.Second), clock(e.Last))
 		if e.ForeignEndpoints > 0 {
 			f.What += " Another etcd cluster responds in its place."
 		}

@@ -15,7 +15,7 @@ type fact struct {
 	severity Severity
 
 	// The finding reads "partition 7 VERB STATE: WHY". state and why are both empty if other findings cover the fact.
-	verb  verb
+	verb  string
 	state string
 	why   string // for the WHY column
 
@@ -24,12 +24,12 @@ type fact struct {
 	// isOfGroup means that a finding about the whole group covers the fact.
 	isOfGroup bool
 
+	isPause bool // see [Finding]
+
 	// heldFor is set if the fact is normally transient, and so a finding only if it persists. It reports whether the fact
 	// already held for the partition in an earlier view.
 	heldFor func(was *row) bool
 }
-
-type verb struct{ one, many string }
 
 func (f fact) what() string { return joined(f.state, f.why) }
 
@@ -58,7 +58,7 @@ func (v *View) factsOfUnusual(p Partition, now time.Time) (all []fact) {
 
 	add := func(word string, severity Severity, why, do string) *fact {
 		all = append(all, fact{
-			word: word, severity: severity, verb: verb{one: "is", many: "are"}, why: why,
+			word: word, severity: severity, verb: "is", why: why,
 			do: func(target) []advice.Advice { return Say(do) },
 		})
 
@@ -140,7 +140,7 @@ func (v *View) factsOfUnusual(p Partition, now time.Time) (all []fact) {
 		addLimit(Warning)
 	case Failed:
 		failed := addCondition("FAILED", Problem, "")
-		failed.verb = verb{one: "has", many: "have"}
+		failed.verb = "has"
 		failed.do = remedy
 	case Finished:
 		switch v.Snapshot.Controls.Kind {
@@ -229,6 +229,10 @@ func (v *View) factsOfUnusual(p Partition, now time.Time) (all []fact) {
 		case control.Kind == groups.Pause && c.Paused:
 			// The finding above has the reason.
 			add(word, Note, "", "")
+		case control.Kind == groups.Pause:
+			paused := add(word, Note, control.Words(now), "")
+			paused.do = func(t target) []advice.Advice { return steps(t.resume()) }
+			paused.isPause = true
 		default:
 			add(word, Note, control.Words(now), "")
 		}

@@ -112,5 +112,5 @@ func TestMemberView_ShowsCheckBesideControls(t *testing.T) {
 
 	a := New(s).Members[0]
 	require.Equal(t, "check failing, cordoned", a.StateWords())
-	require.Equal(t, "no database", a.why())
+	require.Equal(t, "no database", a.Why())
 }

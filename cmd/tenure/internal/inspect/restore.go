@@ -42,7 +42,7 @@ func (v *View) restoreFindings(now time.Time) (all []Finding) {
 			What: "the database had no record of earlier events within the last day, and these partitions " +
 				"continued at their checkpoints: " + Some(missing, maxNamed),
 			Do: steps(advice.Run("That is expected after a reset onto a copy of the data. If it lacks the earlier events:",
-				"tenure checkpoint reset", group).With("--all", "--to", "earliest", "--force")),
+				"tenure checkpoint reset", v.Summary.Name).With("--all", "--to", "earliest", "--force")),
 		})
 	}
 

@@ -221,6 +221,9 @@ func (v *View) Partitions() iter.Seq[Partition] {
 	}
 }
 
+// At returns the partition with an index in [View.Partitions], without State.
+func (v *View) At(index int) Partition { return v.measured(&v.rows[index]) }
+
 // Active yields the partitions that have not ended, see [Condition.HasEnded]. They have no State.
 func (v *View) Active() iter.Seq[Partition] {
 	return v.where(func(r *row) bool { return !r.hasEnded() })

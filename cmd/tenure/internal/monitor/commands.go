@@ -55,23 +55,7 @@ func (g *Groups) completeMoves(moves []admin.Move) []admin.Move {
 	})
 }
 
-// completeSteps adds the flags to the page's own advice.
-func (c *content) completeSteps(flags []string) {
-	if len(flags) == 0 {
-		return
-	}
-
-	// The steps may be shared with other pages, so they are copied.
-	withFlags := func(steps []advice.Advice) []advice.Advice {
-		return lists.Map(steps, func(step advice.Advice) advice.Advice { return step.Connected(flags) })
-	}
-
-	for i := range c.Findings {
-		c.Findings[i].Do = withFlags(c.Findings[i].Do)
-	}
-
-	for i := range c.Partitions {
-		c.Partitions[i].Next = withFlags(c.Partitions[i].Next)
-		c.Partitions[i].ShowError = withFlags(c.Partitions[i].ShowError)
-	}
+// completeSteps returns the page's own advice with the flags.
+func (g *Groups) completeSteps(steps []advice.Advice) []advice.Advice {
+	return lists.Map(steps, func(step advice.Advice) advice.Advice { return step.Connected(g.Flags) })
 }

@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
@@ -53,8 +52,11 @@ func TestContent_NamesPrefixInEachCommand(t *testing.T) {
 	defer hubs.Close()
 
 	var shown strings.Builder
-	page := &Page{Groups: all, Hubs: hubs}
-	require.NoError(t, screen.WriteJSON(&shown, page.content(group, inspect.Etcd{}, time.Now()), false))
+	contentFor := (&Page{Groups: all, Hubs: hubs, Pulse: NewPulse(nil)}).lookAtGroup(group, time.Now())
+	for _, id := range s.Controls.Partitions {
+		require.NoError(t, screen.WriteJSON(&shown, contentFor(query{partition: id}), false))
+	}
+
 	require.NoError(t, screen.WriteJSON(&shown, all.completeMoves([]admin.Move{{Error: noRecord}}), false))
 
 	for _, command := range []string{"checkpoint truncate", "checkpoint reset", "checkpoint delete", "partition resume"} {

@@ -18,6 +18,6 @@ func TestPage_SizeLimit(t *testing.T) {
 		size += info.Size()
 		return err
 	}))
-	require.Less(t, size, int64(50_000))
+	require.Less(t, size, int64(100_000))
 	require.Greater(t, size, int64(1_000))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 )
 
 const (
@@ -29,8 +30,15 @@ type Pulse struct {
 
 	probe func(context.Context) inspect.Etcd
 
-	mu    sync.Mutex
-	state inspect.Etcd // guarded by mu
+	mu      sync.Mutex
+	state   inspect.Etcd // guarded by mu
+	outages []outage     // likewise; the recent ones that have ended, oldest first
+}
+
+// outage is a period in which etcd did not respond, and so in which the state of the groups is unknown.
+type outage struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
 }
 
 // NewPulse returns a Pulse for an etcd that has just responded.
@@ -72,6 +80,11 @@ func (p *Pulse) note(sentAt time.Time, now inspect.Etcd) {
 	now.Since = before.Since
 	if now.Unavailable != nil {
 		now.Last = before.Last
+	}
+
+	if before.Unavailable != nil && now.Unavailable == nil {
+		recent := lists.Filter(p.outages, func(o outage) bool { return sentAt.Sub(o.To) < inspect.TimelineLength })
+		p.outages = append(recent, outage{From: before.Last, To: sentAt})
 	}
 
 	if reason := problemOf(now); reason != problemOf(before) {
@@ -124,4 +137,12 @@ func (p *Pulse) State() inspect.Etcd {
 	defer p.mu.Unlock()
 
 	return p.state
+}
+
+// recentOutages returns the outages that a chart of the groups' past can contain.
+func (p *Pulse) recentOutages() []outage {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	return p.outages
 }

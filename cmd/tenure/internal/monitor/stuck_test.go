@@ -43,7 +43,8 @@ func TestStuck_LastsFromLimitUntilProgress(t *testing.T) {
 		findings := v.Findings(v, time.Now())
 		require.Len(t, findings, 1)
 		require.Equal(t, inspect.Problem, findings[0].Severity)
-		require.Equal(t, "partitions 0 1 2 3 are stuck and unowned: the group has no members", findings[0].What)
+		require.Equal(t, "partitions 0 1 2 3 are stuck and unowned: the last member's process died, or was cut off from etcd",
+			findings[0].What)
 
 		// A new owner alone is no progress.
 		f.consume(takes(time.Minute), "c")

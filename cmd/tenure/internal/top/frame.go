@@ -107,7 +107,7 @@ func wholeCommands(lines []string, from, to int) []string {
 }
 
 func (f *frame) title(width int, ink screen.Ink) string {
-	left := ink.Strong(" "+f.name+" ") + " " + f.Summary.Group
+	left := ink.Strong(" "+f.name+" ") + " " + f.Summary.Name
 	return screen.Justify(left, ink.Faint(f.at.Format("15:04:05")), width-1)
 }
 

@@ -1,6 +1,7 @@
 package top
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -81,8 +82,8 @@ func frameOf(s *groups.Snapshot) *frame {
 	f.View = inspect.New(s).Measure(nil, sampleRates())
 
 	for i := range 6 {
-		f.Changes = append(f.Changes, inspect.Change{
-			Time: ago(time.Duration(60-i) * time.Second), Partition: strconv.Itoa(i), Text: "pod-7 -> pod-1: left by pod-7",
+		f.Changes = append(f.Changes, inspect.Entry{
+			Time: ago(time.Duration(60-i) * time.Second), Text: fmt.Sprintf("partition %d pod-7 -> pod-1: left by pod-7", i),
 		})
 	}
 	return f

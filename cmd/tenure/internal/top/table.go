@@ -95,7 +95,7 @@ func (f *frame) buildTable(width int) table {
 	}
 
 	if f.tab == partitions {
-		t.pin(f.Unusual())
+		t.pin(f.Unusual(), sortColumn == 0 && !f.reversed[f.tab])
 	}
 
 	return t
@@ -170,7 +170,7 @@ func (f *frame) filterRows(rows [][]string, columns []screen.Column) [][]string 
 		return rows
 	}
 
-	filter := strings.ToLower(f.filter)
+	filter := strings.ToLower(strings.TrimSpace(f.filter))
 	ids := f.ownerIDs()
 
 	return lists.Filter(rows, func(row []string) bool {
@@ -207,22 +207,26 @@ func (t *table) sortBy(column int) {
 	})
 }
 
-// pin moves the rows of partitions that are failing, failed, stuck or corrupt to the top.
-func (t *table) pin(unusual iter.Seq[inspect.Partition]) {
+// pin moves the rows of partitions that are failing, failed, stuck or corrupt to the top. Unless the user has chosen an
+// order, the paused ones follow.
+func (t *table) pin(unusual iter.Seq[inspect.Partition], hasDefaultOrder bool) {
 	fails := make(map[string]bool)
+	paused := make(map[string]bool)
+
 	for p := range unusual {
-		isFailing := p.Condition.State == inspect.Failing || p.Condition.State == inspect.Failed
-		if isFailing || p.Stuck != "" || p.IsExpiring || len(p.Corrupt) > 0 {
+		if p.IsBroken() {
 			fails[p.ID] = true
+		} else if hasDefaultOrder && p.IsPaused() {
+			paused[p.ID] = true
 		}
 	}
 
-	isPinned := func(row []string) bool { return fails[row[0]] }
-	pinned := lists.Filter(t.rows, isPinned)
-	others := slices.DeleteFunc(t.rows, isPinned)
+	pinned := lists.Filter(t.rows, func(row []string) bool { return fails[row[0]] })
+	next := lists.Filter(t.rows, func(row []string) bool { return paused[row[0]] })
+	others := slices.DeleteFunc(t.rows, func(row []string) bool { return fails[row[0]] || paused[row[0]] })
 
 	t.pinned = len(pinned)
-	t.rows = slices.Concat(pinned, others)
+	t.rows = slices.Concat(pinned, next, others)
 }
 
 // ownerIDs returns the IDs of the members, by their names.

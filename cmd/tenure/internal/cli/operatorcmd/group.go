@@ -101,7 +101,7 @@ func (v *view) group([]string) error {
 	}
 
 	return v.print(d, func(page *inspect.Page) {
-		page.Linef("group %s at revision %d", d.Group.Group, d.Revision)
+		page.Linef("group %s at revision %d", d.Name, d.Revision)
 		if d.Job {
 			page.Linef("%s", d.Progress())
 		} else {

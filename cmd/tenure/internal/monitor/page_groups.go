@@ -1,0 +1,114 @@
+package monitor
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+)
+
+// This file is the page that lists all groups.
+
+// rank is the default order of a table: what an operator should see first.
+type rank int
+
+const (
+	rankBroken rank = iota
+	rankNeedsAttention
+	rankPaused
+	rankRunning
+	rankIdle // perhaps on purpose
+	rankEnded
+)
+
+// maxCellWidth is where a text in a table is cut. The details of a partition have all of it.
+const maxCellWidth = 200
+
+type groupRow struct {
+	inspect.Group
+
+	Name      string `json:"name"`
+	Notes     string `json:"notes"`
+	Stuck     int    `json:"stuck"`
+	Expiring  int    `json:"expiring"`
+	IsProblem bool   `json:"is_problem,omitempty"`
+}
+
+func groupRowOf(g inspect.Group) groupRow {
+	// The revision changes with each checkpoint, and would change the etag even if the page looks the same.
+	g.Revision = 0
+
+	return groupRow{
+		Group: g, Name: g.Name, Notes: g.Status(), Stuck: g.Stuck, Expiring: g.Expiring,
+		IsProblem: rankOfGroup(g) <= rankNeedsAttention,
+	}
+}
+
+func rankOfGroup(g inspect.Group) rank {
+	switch {
+	case g.Lost+g.Stuck+g.Expiring+g.Failing+g.Failed+g.Corrupt > 0 || g.LaterFormat || g.Crashed:
+		return rankBroken
+	case g.Members+g.Clients == 0:
+		return rankIdle
+	case g.NeedsAttention:
+		return rankNeedsAttention
+	}
+
+	return rankRunning
+}
+
+// lookAtAll returns [look].contentFor of the list of groups.
+func (p *Page) lookAtAll(at time.Time) func(query) content {
+	var all []groupRow
+	for _, s := range p.Groups.snapshots() {
+		if s.Foreign {
+			continue
+		}
+
+		lags := p.Hubs.lagsOf(s.Group)
+		p.Groups.withHistory(s.Group, func(h *inspect.History) { all = append(all, listedRowOf(h.Live(lags, at))) })
+	}
+
+	slices.SortFunc(all, func(a, b groupRow) int { return inspect.Natural(a.Name, b.Name) })
+
+	groups := &table[groupRow]{
+		length: len(all),
+		at:     func(i int) groupRow { return all[i] },
+		columns: map[string]func(groupRow) sortKey{
+			"":        func(g groupRow) sortKey { return byNumber(int(rankOfGroup(g.Group))) },
+			"group":   func(g groupRow) sortKey { return byText(g.Name) },
+			"owned":   func(g groupRow) sortKey { return byNumber(float64(g.Owned) / float64(max(1, g.Partitions))) },
+			"members": func(g groupRow) sortKey { return byNumber(g.Members + g.Clients) },
+			"lag":     func(g groupRow) sortKey { return byOptional(g.Lag) },
+			"notes":   func(g groupRow) sortKey { return byText(g.Notes) },
+		},
+
+		// An alert names its group in the encoded form.
+		search: func(g groupRow) searchable {
+			return searchable{name: strings.ToLower(g.Name), state: strings.ToLower(g.Notes + "\n" + g.Group.Group)}
+		},
+	}
+
+	return func(q query) content {
+		return content{Groups: new(selectRows(groups, q.table, func(g groupRow) groupRow { return g }))}
+	}
+}
+
+// listedRowOf returns a group's row in the list. Its notes begin with the first finding, unless they already mention it.
+func listedRowOf(live inspect.Live) groupRow {
+	first := slices.IndexFunc(live.Found, inspect.Finding.NeedsAttention)
+	if first < 0 || live.Summary.NeedsAttention {
+		return groupRowOf(live.Summary)
+	}
+
+	found := live.Found[first]
+	summary := live.Summary
+	summary.NeedsAttention = found.Severity == inspect.Problem
+
+	row := groupRowOf(summary)
+	row.Notes = strings.TrimSuffix(screen.Cut(found.What, maxCellWidth)+"; "+row.Notes, "; ")
+
+	return row
+}

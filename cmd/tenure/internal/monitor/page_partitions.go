@@ -1,0 +1,175 @@
+package monitor
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+)
+
+// This file is the partitions on the page of a group: their table, their chart, and the one that is open.
+
+type partitionRow struct {
+	Partition  string    `json:"partition"`
+	OwnerID    string    `json:"owner_id,omitempty"`
+	Since      time.Time `json:"since,omitzero"`
+	WrittenAt  time.Time `json:"written_at,omitzero"` // of its checkpoint
+	Rate       float64   `json:"rate"`
+	Load       *float64  `json:"load,omitempty"`
+	LagSeconds *int64    `json:"lag_seconds,omitempty"`
+	Lag        *int64    `json:"lag,omitempty"`
+	State      string    `json:"state,omitempty"`
+	Why        string    `json:"why,omitempty"`
+	IsProblem  bool      `json:"is_problem,omitempty"`
+}
+
+func (g *groupLook) partitionRowOf(p inspect.Partition) partitionRow {
+	return partitionRow{
+		Partition:  p.ID,
+		OwnerID:    p.OwnerID,
+		Since:      p.Since.Truncate(time.Second),
+		WrittenAt:  writtenAt(p).Truncate(time.Second),
+		Rate:       p.Rate,
+		Load:       shareOf(p.Load),
+		LagSeconds: p.LagSeconds,
+		Lag:        p.Lag,
+		State:      g.StateOf(p, g.Names),
+		Why:        screen.Cut(g.Why(p, g.Names, g.at), maxCellWidth),
+		IsProblem:  rankOfPartition(p) <= rankNeedsAttention,
+	}
+}
+
+func rankOfPartition(p inspect.Partition) rank {
+	switch {
+	case p.IsBroken():
+		return rankBroken
+	case p.NeedsAttention:
+		return rankNeedsAttention
+	case p.IsPaused():
+		return rankPaused
+	case p.OwnerID != "":
+		return rankRunning
+	case p.Condition.HasEnded():
+		return rankEnded
+	}
+
+	return rankIdle
+}
+
+func (g *groupLook) partitionTable() *table[inspect.Partition] {
+	// A filter finds an owner by its name and by its ID. All its rows share the text.
+	owners := make(map[string]string)
+	for _, m := range g.Members {
+		owners[m.OwnerID] = strings.ToLower(g.Names.Of(m.OwnerID) + "\n" + m.OwnerID)
+	}
+
+	return &table[inspect.Partition]{
+		length: g.Len(),
+		at:     g.At,
+		columns: map[string]func(inspect.Partition) sortKey{
+			"":           func(p inspect.Partition) sortKey { return byNumber(int(rankOfPartition(p))) },
+			"partition":  func(p inspect.Partition) sortKey { return byText(p.ID) },
+			"owner":      func(p inspect.Partition) sortKey { return byText(g.Names.Of(p.OwnerID)) },
+			"since":      func(p inspect.Partition) sortKey { return byAge(p.Since, g.at) },
+			"rate":       func(p inspect.Partition) sortKey { return byNumber(p.Rate) },
+			"lag":        func(p inspect.Partition) sortKey { return byOptional(p.Lag) },
+			"behind":     func(p inspect.Partition) sortKey { return byOptional(p.LagSeconds) },
+			"load":       func(p inspect.Partition) sortKey { return byOptional(shareOf(p.Load)) },
+			"checkpoint": func(p inspect.Partition) sortKey { return byAge(writtenAt(p), g.at) },
+			"state":      func(p inspect.Partition) sortKey { return byText(g.StateOf(p, g.Names)) },
+		},
+		search: func(p inspect.Partition) searchable {
+			state := strings.TrimSpace(g.StateOf(p, g.Names) + "\n" + g.Why(p, g.Names, g.at))
+			return searchable{name: strings.ToLower(p.ID), owner: owners[p.OwnerID], state: strings.ToLower(state)}
+		},
+	}
+}
+
+// writtenAt returns the time of a partition's checkpoint, or zero.
+func writtenAt(p inspect.Partition) time.Time {
+	if p.Checkpoint == nil {
+		return time.Time{}
+	}
+
+	return p.Checkpoint.WrittenAt
+}
+
+func shareOf(load *inspect.Load) *float64 {
+	if load == nil {
+		return nil
+	}
+
+	return &load.Share
+}
+
+// partitionDetails is the partition that is open.
+type partitionDetails struct {
+	inspect.Partition
+
+	WhyClaimed string          `json:"why_claimed,omitempty"`
+	Next       []advice.Advice `json:"next,omitempty"` // what to do
+
+	// ShowError takes the place of an error that the page may not show.
+	ShowError []advice.Advice `json:"show_error,omitempty"`
+}
+
+func (g *groupLook) detailsOf(p inspect.Partition) *partitionDetails {
+	d := &partitionDetails{Partition: p, WhyClaimed: p.WhyClaimed()}
+
+	// The first finding may have no advice, as for a partition that is also busy.
+	for _, f := range g.Of(p, g.at) {
+		if len(d.Next) == 0 {
+			d.Next = g.completeSteps(f.Do)
+		}
+	}
+
+	if state := p.Condition.State; state == inspect.Failing || state == inspect.Failed {
+		d.ShowError = g.completeSteps([]advice.Advice{inspect.ShowError(g.Summary.Name, p.ID)})
+	}
+
+	return d
+}
+
+// maxSpans is how many spans the chart has in all. Each line keeps its latest ones.
+const maxSpans = 600
+
+// chartLine is the recent past of a partition.
+type chartLine struct {
+	Partition string         `json:"partition"`
+	Spans     []inspect.Span `json:"spans"`
+}
+
+// chart returns the lines of the partitions that the table has on its first page by default. If those are all, they
+// are sorted by name, so that each keeps its line.
+func (g *groupLook) chart(h *inspect.History) []chartLine {
+	indexes := g.partitions.sorted("")
+	if len(indexes) > pageSize {
+		indexes = indexes[:pageSize]
+	} else {
+		indexes = slices.Sorted(slices.Values(indexes))
+	}
+
+	ids := lists.Map(indexes, func(i int) string { return g.At(i).ID })
+	spans := h.Spans(ids)
+
+	return lists.Map(ids, func(id string) chartLine {
+		latest := spans[id][max(0, len(spans[id])-maxSpans/len(ids)):]
+		return chartLine{Partition: id, Spans: latest}
+	})
+}
+
+func ownersIn(chart []chartLine) (ids []string) {
+	for _, line := range chart {
+		for _, span := range line.Spans {
+			if span.OwnerID != "" {
+				ids = append(ids, span.OwnerID)
+			}
+		}
+	}
+
+	return ids
+}
