@@ -1,0 +1,208 @@
+//go:build integration
+
+package page
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// This file tests that the address holds the view, and that the page works for many tenants.
+
+const firstRow = "#partitions tbody tr:first-child"
+
+func TestPage_KeepsViewInAddress(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, _ := start(t, 300)
+	b.Look(1280, 860, false)
+	b.Open("#/" + group)
+
+	// The user searches, reverses the order, and goes to the next page.
+	b.Filter("billing")
+	b.Await(`location.hash.endsWith("?filter=billing")`)
+	b.Click(`#partitions th a[href$="filter=billing&sort=partition"]`)
+	b.Click(`#partitions th a[href$="sort=-partition"]`)
+	b.Click(`#partitions .pager a[href$="sort=-partition&page=2"]`)
+	b.Shows(firstRow, "199")
+
+	// A copied link shows the same rows.
+	var address string
+	b.Run("location.href", &address)
+
+	other := b.Tab(address)
+	other.Shows(firstRow, "199")
+	other.Await(`document.querySelector(".filter").value === "billing"`)
+
+	// A reload also keeps the place.
+	b.Call("Page.bringToFront", map[string]any{}, nil)
+	b.Run("scrollTo(0, 2000)", nil)
+	b.Await("history.state.top === 2000")
+	b.Reload()
+	b.Shows(firstRow, "199")
+	b.Await("scrollY === 2000")
+
+	// So does a panel, which returns the focus.
+	b.Click(`[data-partition="150"]`)
+	b.Await(`document.activeElement.id === "close"`)
+	b.Press("Enter")
+	b.Await(`scrollY === 2000 && document.activeElement.dataset.partition === "150"`)
+}
+
+func TestPage_FilterBelongsToOneView(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 12)
+	newFakeGroup(t, f.client, "local/shop/other").fill(3, 1)
+	b.Open("#/" + group)
+
+	b.Filter("11 ")
+	b.Shows("#partitions .pager", "1 matching, of 12")
+
+	b.Filter("x")
+	b.Shows("#partitions", "None of the 12 partitions matches “11 x”")
+
+	b.Click("#home")
+	b.Click(`a[href="#/local/shop/other"]`)
+	b.Await(`document.querySelectorAll("#partitions tbody tr").length === 3`)
+	b.Await(`document.querySelector(".filter").value === ""`)
+}
+
+func TestPage_SkipsToContentWithoutChangingAddress(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, _ := start(t, 4)
+	b.Open("#/" + group)
+	b.Shows("#members", owner(0))
+
+	b.Click(".skip")
+	b.Await(`document.activeElement.matches("main") && location.hash === "#/` + group + `"`)
+
+	b.Open("#main")
+	b.Reload()
+	b.Shows("#groups", group)
+}
+
+func TestPage_ShowsNamesAsTyped(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 1)
+
+	for _, name := range []string{"магазин/платежи", "注文/請求", "shop/Größe x"} {
+		stream, consumer, _ := strings.Cut(name, "/")
+		encoded := "local/" + url.PathEscape(stream) + "/" + url.PathEscape(consumer)
+		newFakeGroup(t, f.client, encoded).own(url.PathEscape("Müller & Söhne/1?"), "a", "", "")
+
+		b.Open("#/")
+		b.Await(`document.querySelector("#groups .filter").value === ""`)
+		b.Filter(consumer)
+		b.Shows("#groups .pager", "1 matching")
+		b.Shows("#groups tbody", name)
+
+		b.Click("#groups tbody a")
+		b.Shows("#where", name)
+
+		b.Click("#partitions tbody a")
+		b.Shows("#partition dl", "Owner")
+		b.Await(fmt.Sprintf(`document.title === "Müller & Söhne/1? – local/%s – Tenure"`, name))
+	}
+}
+
+func TestPage_KeepsNamesInSight(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 60)
+	long := strings.Repeat("holding", 20)
+	f.own(long, owner(1), "", "")
+	f.put("report/failure/"+long, map[string]any{"owner_id": owner(1), "count": 3})
+
+	b.Look(390, 844, false)
+	b.Open("#/" + group)
+	b.Shows(firstRow, "FAILING")
+	b.Await(`innerWidth === 390 && document.querySelector("` + firstRow + ` .state").getBoundingClientRect().right <= 390`)
+
+	// Nothing covers the name of an open partition, or its Close button.
+	b.Run("scrollTo(0, 2000)", nil)
+	b.Click(`[data-partition="50"]`)
+	b.Await(`["#partition h2", "#close"].every((selector) => {
+		const element = document.querySelector(selector), box = element.getBoundingClientRect();
+		return document.elementFromPoint(box.left + 5, box.top + 5) === element;
+	})`)
+}
+
+func TestPage_FindsPausedTenant(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 300)
+	b.Open("#/" + group)
+
+	f.put("control/pause/250", map[string]any{"reason": "unpaid", "set_by": "ann", "set_at": time.Now()})
+	f.release("250")
+
+	b.Await(`/Paused\s+1/.test(document.querySelector("#sums").innerText)`)
+	b.Shows(firstRow, "250")
+	b.Shows("#findings", "tenure partition resume "+group+" 250")
+	b.Shows("#legend", "paused")
+}
+
+// fillTenants writes the records of UUIDs that ten members share, and returns the IDs.
+func (f *fakeGroup) fillTenants(tenants int) []string {
+	f.t.Helper()
+
+	for m := range 10 {
+		f.member(owner(m), "node-1", "1.4.2")
+	}
+
+	f.put("planner/current", map[string]any{"owner_id": owner(0), "since": time.Now()})
+
+	ids := make([]string, tenants)
+	now := time.Now().Format(time.RFC3339Nano)
+
+	var puts []clientv3.Op
+	for i := range ids {
+		ids[i] = fmt.Sprintf("%08x-5d1e-4c2b-9a7f-%012x", uint32(i)*2654435761, i)
+		puts = append(puts,
+			clientv3.OpPut(f.prefix+"checkpoint/"+ids[i], `{"sequence_number":7,"last_modified_time":"`+now+`"}`),
+			clientv3.OpPut(f.prefix+"ownership/"+ids[i],
+				`{"owner_id":"`+owner(i%10)+`","last_modified_time":"`+now+`"}`, clientv3.WithLease(f.lease)))
+	}
+
+	for batch := range slices.Chunk(puts, 128) {
+		_, err := f.client.Txn(f.t.Context()).Then(batch...).Commit()
+		require.NoError(f.t, err)
+	}
+
+	return ids
+}
+
+func TestPage_FindsAnyOfManyTenants(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 1)
+	ids := newFakeGroup(t, f.client, "local/tenants/sync").fillTenants(100_000)
+	wanted := ids[77_777]
+
+	b.Open("#/local/tenants/sync")
+	b.Shows("#sums", "100,000 of 100,000")
+
+	// The user pastes a name from a ticket, opens the tenant, and sends the link.
+	b.Filter(strings.ToUpper(wanted) + " ")
+	b.Shows("#partitions .pager", "1 matching, of 100,000")
+	b.Click("#partitions tbody a")
+	b.Shows("#partition dl", owner(7))
+
+	var address string
+	b.Run("location.href", &address)
+	b.Tab(address).Shows("#partition", wanted)
+
+	var size int
+	b.Run(`fetch("state?group=local/tenants/sync&partition=`+wanted+`").then((r) => r.text()).then((t) => t.length)`, &size)
+	require.Less(t, size, 200_000)
+}

@@ -1,0 +1,199 @@
+//go:build integration
+
+package page
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// This file tests that the page shows nothing false.
+
+// crash deletes a member and its ownerships in one revision, as the end of its lease does.
+func (f *fakeGroup) crash(member int, partitions, members int) {
+	f.t.Helper()
+
+	lease, err := f.client.Grant(f.t.Context(), 600)
+	require.NoError(f.t, err)
+
+	keys := []string{"member/" + owner(member)}
+	for i := member; i < partitions; i += members {
+		keys = append(keys, "ownership/"+strconv.Itoa(i))
+	}
+
+	for _, key := range keys {
+		_, err := f.client.Put(f.t.Context(), f.prefix+key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease.ID))
+		require.NoError(f.t, err)
+	}
+
+	_, err = f.client.Revoke(f.t.Context(), lease.ID)
+	require.NoError(f.t, err)
+}
+
+func TestPage_ShowsNoOtherGroupsDataWhileDisconnected(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, process := start(t, 8)
+	b.Open("#/" + group)
+	b.Shows("#members", owner(3))
+
+	require.NoError(t, process.Kill())
+	b.Shows("#cut", "The page shows how it was then")
+
+	b.Open("#/local/shop/failing")
+	b.Shows("#group h1", "failing")
+	b.Shows("#cut", "Disconnected")
+	b.Lacks("#cut", "how it was then")
+	b.Await(`document.querySelector("#sums, #chart, #members, #partitions") === null`)
+}
+
+func TestPage_SaysWhatDoesNotExist(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 8)
+	newFakeGroup(t, f.client, "local/shop/billing").fill(8, 1)
+
+	b.Open("#/local/shop/biling")
+	b.Shows("#missing", "no such group: local/shop/biling")
+	b.Shows("#missing ul", "local/shop/billing")
+
+	b.Open("#/local/shop/100%")
+	b.Shows("#missing", "no such group")
+	b.Shows("#group h1", "shop / 100%")
+
+	b.Open("#/billing")
+	b.Shows("#missing", "namespace/hub/group")
+
+	// The command's spelling works too.
+	b.Open("#/shop/billing/7")
+	b.Shows("#partition dl", owner(0))
+	b.Await(`location.hash === "#/local/shop/billing/7"`)
+
+	b.Open("#/local/shop/billing/77")
+	b.Shows("#partition", "no such partition")
+
+	// The group is deleted while it is open.
+	_, err := f.client.Delete(t.Context(), "/tenure/v1/local/shop/billing/", clientv3.WithPrefix())
+	require.NoError(t, err)
+	b.Shows("#missing", "no such group: local/shop/billing")
+	b.Await(`document.querySelector("#sums, #chart, #partition") === null`)
+}
+
+func TestPage_UpdatesHistoryOfOpenPartition(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 8)
+	b.Open("#/" + group + "/1")
+	b.Shows("#partition .moves", owner(1))
+
+	f.own("1", owner(2), owner(1), "the lease of billing-1 ended")
+	b.Shows("#partition .moves", "billing-2: the lease of billing-1 ended")
+}
+
+func TestPage_ListsCrashedFleetFirst(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 8)
+	last := newFakeGroup(t, f.client, "the/last/one")
+	last.fill(4, 1)
+	b.Shows("#groups tbody tr:last-child", "4 of 4")
+
+	last.crash(0, 4, 1)
+	b.Shows("#groups tbody tr:first-child.problem", "CRASHED")
+
+	b.Open("#/the/last/one")
+	b.Shows("#findings .problem", "the last member's process died")
+}
+
+func TestPage_ShowsOutageOfEtcd(t *testing.T) {
+	t.Parallel()
+
+	_, b, etcd, _ := start(t, 4)
+	b.Call("Emulation.setTimezoneOverride", map[string]any{"timezoneId": "Asia/Tokyo"}, nil)
+	b.Open("#/" + group)
+	b.Shows("#legend", owner(0))
+
+	// The banner and the chart have the same time.
+	etcd.Node(0).Stop()
+	b.Shows("#cut", "etcd has not responded")
+	b.Await(`document.querySelector("#cut").innerText.includes(
+		document.querySelector("#axis").innerText.match(/\d\d:\d\d:\d\d UTC/)[0])`)
+
+	// A panel that is opened during the outage recovers.
+	b.Open("#/" + group + "/1")
+	b.Shows("#partition .moves", "cannot be read")
+	etcd.Node(0).Restart()
+	b.Shows("#partition .moves", owner(1))
+
+	b.Shows("#legend", "etcd was unreachable")
+}
+
+func TestPage_ShowsLostLeaseInChart(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 4)
+	b.Open("#/" + group)
+	b.Shows("#legend", owner(0))
+	b.Lacks("#legend", "unowned")
+
+	// The member has claimed its partition again, and the monitor has seen nothing in between.
+	f.own("0", owner(0), "", "it was unowned")
+	b.Shows("#legend", "unowned")
+}
+
+func TestPage_QuotesReasonAsTyped(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 4)
+	b.Open("#/" + group)
+	b.Shows("#legend", owner(0))
+
+	f.put("control/pause/1", map[string]any{"reason": "v1 -> v2", "set_by": "ann", "set_at": time.Now()})
+	b.Shows("#changes", "partition 1 is paused by ann: v1 -> v2")
+}
+
+func TestPage_KeepsExplanationOfCrash(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 1)
+	tenants := newFakeGroup(t, f.client, "local/tenants/sync")
+	tenants.fill(300, 2)
+	b.Open("#/local/tenants/sync")
+	b.Shows("#sums", "300 of 300")
+
+	tenants.crash(1, 300, 2)
+	b.Shows("#sums", "150 of 300")
+
+	for i := 1; i < 300; i += 2 {
+		tenants.own(strconv.Itoa(i), owner(0), owner(1), "the lease of billing-1 ended")
+	}
+
+	b.Shows("#sums", "300 of 300")
+	b.Shows("#changes .bad", "member billing-1 is gone: its process died")
+	b.Shows("#changes .bad", "That left 150 partitions without an owner")
+	b.Await(`document.querySelectorAll("#changes li").length < 20`)
+}
+
+func TestPage_FindingNamesOwnerAndLinksToPartition(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 8)
+	b.Look(390, 844, false)
+	b.Open("#/" + group)
+
+	for _, id := range []string{"1", "5"} {
+		f.put("report/failure/"+id, map[string]any{"owner_id": owner(1), "count": 3})
+	}
+
+	b.Shows("#findings .links", "Open 5 on billing-1")
+	b.Click("#findings .links a")
+	b.Shows("#partition h2", "Partition 1")
+
+	// Even a phone shows why a member is drained.
+	f.put("control/drain/"+owner(2), map[string]any{"reason": "bad disk", "set_by": "ann"})
+	b.Shows("#members", "bad disk")
+}
