@@ -210,7 +210,7 @@ networkPolicy:
 serviceMonitor:
   enabled: false
   interval: 15s
-  # It must not exceed the interval, so raise both for a monitor of many partitions. Defaults to that of Prometheus.
+  # It must not exceed the interval. Defaults to that of Prometheus.
   scrapeTimeout: ""
   labels: {}
 # How long a partition with work may make no progress before a critical alert fires. A Loop's ackWait comes on top. It
