@@ -52,7 +52,8 @@ func (s *seen) makeLarge() {
 	s.putMany(billingKeys+"zz-unknown-kind/%d", admin.LargeGroup, "")
 }
 
-// runWith runs a command line, and calls noted with each write to standard error. noted can stop the command.
+// runWith runs a command line as on a terminal, and calls noted with each write to standard error. noted can stop the
+// command.
 func (s *seen) runWith(line string, noted func(text string, interrupt func())) (result, error) {
 	ctx, interrupt := context.WithCancel(s.t.Context())
 	defer interrupt()
@@ -65,7 +66,8 @@ func (s *seen) runWith(line string, noted func(text string, interrupt func())) (
 			noted(string(text), interrupt)
 			return stderr.Write(text)
 		}),
-		Lookup: func(string) (string, bool) { return "", false },
+		IsAttended: true,
+		Lookup:     func(string) (string, bool) { return "", false },
 	})
 
 	root.SetArgs(append(strings.Fields(line), "--endpoints", s.endpoints))
@@ -306,4 +308,14 @@ func TestCheckpointImport_RefusesTooManyLines(t *testing.T) {
 	file := fileWith(t, strings.Repeat("0\n", transfer.DefaultLimits().Lines+1))
 	command(t, nil, "checkpoint", "import", "a/b", file).require(t, exitUsage, "2,000,000 lines", "--any-size")
 	command(t, nil, "checkpoint", "import", "a/b", file, "--any-size").require(t, exitUsage, "line 1: not a checkpoint")
+}
+
+func TestProgress_NeedsTerminal(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.putMany(billingKeys+"checkpoint/t%03d", 300, `{"sequence_number":1}`)
+	s.putMany("/tenure/v1/local/tenants/sync/checkpoint/%d", 300, `{"sequence_number":1}`)
+
+	require.NotContains(t, s.succeed("checkpoint delete orders/billing --removed").stderr, "of 300")
+	require.NotContains(t, s.succeed("partition pause tenants/sync --all").stderr, "of 300")
 }

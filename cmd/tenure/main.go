@@ -51,7 +51,7 @@ func run(args []string, stdout, stderr io.Writer, lookup cli.LookupEnv) int {
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
 
-	a := &cli.App{Stdout: stdout, Stderr: stderr, Lookup: lookup, Log: zap.NewNop()}
+	a := &cli.App{Stdout: stdout, Stderr: stderr, IsAttended: cli.IsTerminal(stderr), Lookup: lookup, Log: zap.NewNop()}
 	a.Etcd.AuthFailures = &a.AuthFailures
 
 	root := rootCommand(a)

@@ -26,6 +26,9 @@ type App struct {
 	// Stdout receives results, and Stderr the log, notes and errors.
 	Stdout, Stderr io.Writer
 
+	// IsAttended means that Stderr is a terminal, so a long command shows its progress.
+	IsAttended bool
+
 	// Lookup reads the environment.
 	Lookup LookupEnv
 

@@ -70,7 +70,7 @@ func (s *groupScope) write(r rewrite) error {
 		s.stopFollowing()
 	}
 
-	r.progress = &progress{app: s.App, what: "checkpoints changed", total: len(r.targets)}
+	r.progress = &progress{app: s.App, what: "checkpoints changed", total: len(r.targets), alwaysShows: true}
 
 	err := s.writeUntilDone(r)
 	if err != nil {

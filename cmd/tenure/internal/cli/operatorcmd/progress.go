@@ -21,17 +21,21 @@ type progress struct {
 	what  string // continues "5 of 100"
 	total int
 
+	// alwaysShows prints the count even without a terminal. Other commands do not, because cron mails what they print.
+	alwaysShows bool
+
 	done    int
 	first   []string // the names of the first changes
 	notedAt time.Time
 }
 
-// add counts changes. Unless they are the last, it prints the count, at most once a second.
+// add counts changes. Unless they are the last, it prints the count on a terminal, at most once a second.
 func (p *progress) add(names []string) {
 	p.done += len(names)
 	p.first = append(p.first, names[:min(len(names), maxNamedDone-len(p.first))]...)
 
-	if p.done < p.total && time.Since(p.notedAt) >= time.Second {
+	shows := p.app.IsAttended || p.alwaysShows
+	if shows && p.done < p.total && time.Since(p.notedAt) >= time.Second {
 		p.notedAt = time.Now()
 		p.app.Notef("%d of %d %s", p.done, p.total, p.what)
 	}
