@@ -272,7 +272,7 @@ func TestCheckpointDelete_RemovedWorksPageByPage(t *testing.T) {
 
 	// While the first page is being deleted, another is paused.
 	r, err := s.runWith("checkpoint delete orders/billing --removed", func(noted string, _ func()) {
-		if strings.HasPrefix(noted, "64 of 10047 checkpoints deleted") {
+		if strings.HasPrefix(noted, "62 of 10047 checkpoints deleted") {
 			s.put(billingKeys+"control/pause/t10046", `{}`)
 		}
 	})

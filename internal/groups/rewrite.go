@@ -193,20 +193,7 @@ func (s *Store) validateRewrites(since *Snapshot, all []PartitionRecords, option
 func (s *Store) rewriteSome(
 	ctx context.Context, since *Snapshot, targets []PartitionRecords, options RewriteOptions,
 ) (int, error) {
-	all := make([]rewrite, len(targets))
-	for i, target := range targets {
-		c := target.Checkpoint
-		all[i] = rewrite{
-			target:        c,
-			finished:      target.Finished,
-			attempts:      target.Attempts,
-			owner:         since.Ownerships.Get(c.PartitionID),
-			overwrites:    options.Overwrite && since.Ownerships.Get(c.PartitionID).OwnerID != "",
-			writeID:       s.Session.NewID(),
-			ownershipKey:  s.Session.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
-			checkpointKey: s.Session.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
-		}
-	}
+	all := s.rewritesOf(since, targets, options.Overwrite)
 
 	n, response, err := s.Session.Txn.CommitSome(ctx, len(all), func(n int) txn.Cond {
 		var read []clientv3.Op
@@ -227,26 +214,52 @@ func (s *Store) rewriteSome(
 		return n, err
 	}
 
-	// An earlier copy of the request may have been applied, and its response lost. Transactions are atomic, so finding
-	// one of its records proves that. If it only deletes records, all of them must be missing.
+	if wasApplied(response, all[:n]) {
+		return n, nil
+	}
+
+	// After a retry, the outcome is unknown: an earlier copy may have been applied, and then overwritten by others.
+	return 0, txn.UnknownIf(response.Repeated, conflictIn(response, since, all[:n]))
+}
+
+// wasApplied reports whether an earlier copy of a failed transaction was applied, and its response lost. The response
+// must begin with the ownership and the checkpoint of each rewrite.
+func wasApplied(response txn.Result, rewrites []rewrite) bool {
+	// Transactions are atomic, so finding one of its records proves that. If it only deletes records, all of them must be
+	// missing.
 	deleted := response.Repeated
-	for i, r := range all[:n] {
+	for i, r := range rewrites {
 		ownership := response.Record(2 * i)
 		checkpoint := response.Record(2*i + 1)
 		if record.WriteID(checkpoint) == r.writeID {
-			return n, nil
+			return true
 		}
 
 		isGone := ownership == nil && checkpoint == nil
 		deleted = deleted && r.deletes() && isGone
 	}
 
-	if deleted {
-		return n, nil
+	return deleted
+}
+
+// rewritesOf returns a rewrite for each target. For overwrite, see [RewriteOptions].
+func (s *Store) rewritesOf(since *Snapshot, targets []PartitionRecords, overwrite bool) []rewrite {
+	all := make([]rewrite, len(targets))
+	for i, target := range targets {
+		c := target.Checkpoint
+		all[i] = rewrite{
+			target:        c,
+			finished:      target.Finished,
+			attempts:      target.Attempts,
+			owner:         since.Ownerships.Get(c.PartitionID),
+			overwrites:    overwrite && since.Ownerships.Get(c.PartitionID).OwnerID != "",
+			writeID:       s.Session.NewID(),
+			ownershipKey:  s.Session.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
+			checkpointKey: s.Session.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
+		}
 	}
 
-	// After a retry, the outcome is unknown: an earlier copy may have been applied, and then overwritten by others.
-	return 0, txn.UnknownIf(response.Repeated, conflictIn(response, since, all[:n]))
+	return all
 }
 
 // rewrite is one checkpoint to rewrite.

@@ -26,11 +26,6 @@ func (s *groupScope) applyPlan(r rewrite, p plan) error {
 	changes := p.with(actionSet, actionDelete)
 	ids := lists.Map(changes, func(c change) string { return c.partition })
 	if err := cmp.Or(s.printRecords(r.since, ids), s.noteCorrupt(r.since, ids)); err != nil {
-		// Earlier rewrites of the same command may have changed something.
-		if r.progress != nil && r.progress.done > 0 {
-			return err
-		}
-
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 
@@ -62,26 +57,22 @@ const maxRaces = 20
 
 // write stores the targets of a rewrite, whose old records are printed.
 func (s *groupScope) write(r rewrite) error {
-	if r.progress != nil {
-		return s.writeUntilDone(r)
-	}
-
 	if len(r.targets) >= manyPartitions {
 		s.stopFollowing()
 	}
 
-	r.progress = &progress{app: s.App, what: "checkpoints changed", total: len(r.targets), alwaysShows: true}
+	changed := &progress{app: s.App, what: "checkpoints changed", total: len(r.targets), alwaysShows: true}
 
-	err := s.writeUntilDone(r)
+	err := s.writeUntilDone(r, changed)
 	if err != nil {
-		r.progress.noteStopped(s.ctx)
+		changed.noteStopped(s.ctx)
 	}
 
 	return err
 }
 
 // writeUntilDone repeats [groupScope.writeOnce] while it loses against the checkpoints of owners.
-func (s *groupScope) writeUntilDone(r rewrite) error {
+func (s *groupScope) writeUntilDone(r rewrite, changed *progress) error {
 	races := 0
 	isWritten := make(map[string]bool)
 
@@ -92,7 +83,7 @@ func (s *groupScope) writeUntilDone(r rewrite) error {
 		}
 
 		races = 0
-		r.progress.add(ids)
+		changed.add(ids)
 	}
 
 	for {

@@ -2,6 +2,7 @@ package operatorcmd
 
 import (
 	"cmp"
+	"fmt"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -29,7 +30,6 @@ func (s *groupScope) deleteDeparted(f rewriteFlags) error {
 
 	err = s.eachPage("not all were deleted", func(page *groups.Snapshot) error {
 		r := deletion(f, page, inspect.Departed(page))
-		r.progress = deleted
 
 		switch {
 		case len(r.targets) == 0:
@@ -38,12 +38,7 @@ func (s *groupScope) deleteDeparted(f rewriteFlags) error {
 			return s.rewrite(r)
 		}
 
-		p := r.plan()
-		if err := r.refusalOf(p); err != nil {
-			return err
-		}
-
-		return s.applyPlan(r, p)
+		return s.deletePage(r, deleted)
 	})
 
 	switch {
@@ -55,6 +50,32 @@ func (s *groupScope) deleteDeparted(f rewriteFlags) error {
 	}
 
 	return err
+}
+
+// deletePage prints the checkpoints of a page's departed partitions, and then deletes them.
+func (s *groupScope) deletePage(r rewrite, deleted *progress) error {
+	p := r.plan()
+	if err := r.refusalOf(p); err != nil {
+		return err
+	}
+
+	ids := lists.Map(p.with(actionDelete), func(c change) string { return c.partition })
+	if err := cmp.Or(s.printRecords(r.since, ids), s.noteCorrupt(r.since, ids)); err != nil {
+		if deleted.done > 0 {
+			return err
+		}
+
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
+
+	// An import of their lines would move these partitions back, once they have continued.
+	spared, err := s.store.DeleteDeparted(s.ctx, r.since, ids, deleted.add)
+	if len(spared) > 0 {
+		s.Notef("--removed spares partitions that were listed, abandoned, paused or pinned meanwhile: %s. "+
+			"Omit their lines from an undo.", inspect.Some(spared, 8))
+	}
+
+	return explainRewrite(err, false)
 }
 
 // surveyDeparted counts the departed partitions, and names the abandoned ones that have checkpoints. It reads all pages
@@ -81,8 +102,7 @@ func (s *groupScope) surveyDeparted() (total int, _ error) {
 }
 
 // eachPage calls do with snapshots that each have a page of the group's checkpoints. Their other records are the
-// mirror's latest, so a partition that returns or is paused while the command runs keeps its checkpoint. For outcome,
-// see [unknownRemovals].
+// mirror's latest. For outcome, see [unknownRemovals].
 func (s *groupScope) eachPage(outcome string, do func(page *groups.Snapshot) error) error {
 	keys := s.store.Session.Keys
 
