@@ -57,7 +57,8 @@ type RewriteOptions struct {
 	// nothing from those that they replace. Defaults to false.
 	Overwrite bool
 
-	// Progress is called after each transaction with the records that it has written. Defaults to none.
+	// Progress is called after each transaction with the records that it has written. An error then has no count of
+	// its own, which would contradict that of a caller that makes several rewrites. Defaults to none.
 	Progress func(written []PartitionRecords)
 }
 
@@ -115,6 +116,10 @@ func (s *Store) RewriteRecords(
 		}
 
 		n, err := s.rewriteSome(ctx, since, batch, next)
+		if err != nil && options.Progress != nil {
+			return err
+		}
+
 		if err != nil {
 			return fmt.Errorf("%d of %d checkpoints were rewritten: %w", done, len(all), err)
 		}
