@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"net/url"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -80,6 +81,36 @@ func LatestCheckpoints(ctx context.Context, s *groups.Store, group tenure.Group,
 	for _, kv := range found.Kvs {
 		if _, _, id, err := s.Session.Keys.Parse(string(kv.Key)); err == nil {
 			ids = append(ids, id)
+		}
+	}
+
+	return ids, nil
+}
+
+// PartitionsWithPrefix returns the partitions that begin with a prefix, and have a checkpoint, an ownership or a pause.
+// It reads up to limit keys of each kind, and returns a partition once for each.
+//
+// Errors: ctx's error; [tenure.ErrPermissionDenied].
+func PartitionsWithPrefix(
+	ctx context.Context, s *groups.Store, group tenure.Group, prefix string, limit int64,
+) (ids []string, _ error) {
+	keys := s.Session.Keys
+
+	for _, kind := range []string{
+		keys.Key(group, record.KindCheckpoint, ""),
+		keys.Key(group, record.KindOwnership, ""),
+		keys.Control(group, record.ControlPause, ""),
+	} {
+		found, err := s.Session.Txn.Get(ctx, kind+url.PathEscape(prefix),
+			clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(limit))
+		if err != nil {
+			return nil, err
+		}
+
+		for _, kv := range found.Kvs {
+			if id, err := record.UnescapeSegment(string(kv.Key[len(kind):])); err == nil {
+				ids = append(ids, id)
+			}
 		}
 	}
 

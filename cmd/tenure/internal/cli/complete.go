@@ -22,6 +22,9 @@ import (
 // completeLimit is how long completion waits for etcd.
 const completeLimit = 3 * time.Second
 
+// maxRecorded is how many keys of each kind completion reads in a large group, to find partitions that its list lacks.
+const maxRecorded = 1000
+
 // completable matches the names that completion offers. They come from etcd, and a shell may expand them, or insert
 // them without quotes. So they have no shell syntax except that of Event Hubs' "$Default", and cannot be taken for a
 // flag.
@@ -83,8 +86,15 @@ func (c completion) partitions() ([]string, error) {
 			return inspect.PartitionNames(s)
 		}
 
+		// If etcd is too slow for this, the list is still worth offering.
+		recorded, _ := admin.PartitionsWithPrefix(c.ctx, c.store, s.Group, c.word, maxRecorded)
+
 		// A shell takes seconds to filter 100,000 names itself.
-		return lists.Filter(s.Controls.Partitions, func(id string) bool { return strings.HasPrefix(id, c.word) })
+		all := lists.Filter(slices.Concat(s.Controls.Partitions, s.Abandoned().Partitions, recorded),
+			func(id string) bool { return strings.HasPrefix(id, c.word) })
+		slices.Sort(all)
+
+		return slices.Compact(all)
 	})
 }
 
