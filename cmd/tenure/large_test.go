@@ -270,6 +270,11 @@ func TestCheckpointDelete_RemovedWorksPageByPage(t *testing.T) {
 	s.put(billingKeys+"control/pin/t10048", `{"owner_id":"pod-2"}`)
 	s.put(billingKeys+"ownership/t10049", `{"owner_id":"pod-2"}`)
 
+	// A dry run prints one table.
+	planned := s.succeed("checkpoint delete orders/billing --removed --dry-run").stdout
+	require.Equal(t, 1, strings.Count(planned, "PARTITION"))
+	require.Equal(t, 1+10047, strings.Count(planned, "\n"))
+
 	// While the first page is being deleted, another is paused.
 	r, err := s.runWith("checkpoint delete orders/billing --removed", func(noted string, _ func()) {
 		if strings.HasPrefix(noted, "62 of 10047 checkpoints deleted") {

@@ -27,6 +27,7 @@ func (s *groupScope) deleteDeparted(f rewriteFlags) error {
 	}
 
 	deleted := &progress{app: s.App, what: "checkpoints deleted", total: total}
+	hasTable := false
 
 	err = s.eachPage("not all were deleted", func(page *groups.Snapshot) error {
 		r := deletion(f, page, inspect.Departed(page))
@@ -35,6 +36,9 @@ func (s *groupScope) deleteDeparted(f rewriteFlags) error {
 		case len(r.targets) == 0:
 			return nil
 		case f.dryRun:
+			r.continuesTable = hasTable
+			hasTable = true
+
 			return s.rewrite(r)
 		}
 
