@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -323,4 +324,21 @@ func TestProgress_NeedsTerminal(t *testing.T) {
 
 	require.NotContains(t, s.succeed("checkpoint delete orders/billing --removed").stderr, "of 300")
 	require.NotContains(t, s.succeed("partition pause tenants/sync --all").stderr, "of 300")
+}
+
+func TestEventList_WarnsOfReadOnlyUserInLargeGroup(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	const keys = "/tenure/v1/local/tenants/sync/"
+	s.put(keys+"control/partitions", `{"partitions":["0"]}`)
+	s.putMany(keys+"zz-unknown-kind/%d", admin.LargeGroup, "")
+
+	etcdtest.EnableAuth(t, s.client, password, etcdtest.Grant{
+		User: "reader", Prefix: "/tenure/v1/", Permission: clientv3.PermissionType(clientv3.PermRead),
+	})
+
+	command(t, map[string]string{"TENURE_PASSWORD": password},
+		"event", "list", "tenants/sync", "--endpoints", s.endpoints, "--user", "reader").
+		require(t, exitOK, "a group has no members, and this etcd user may only read")
 }

@@ -79,7 +79,7 @@ func viewCommand(
 			}
 
 			snapshot := s.mirror.Snapshot()
-			defer reportEtcd(s.ctx, s.App, s.store, s.viewOf(snapshot))
+			defer s.reportEtcd(snapshot)
 
 			return work(&view{groupScope: s, outputFlags: f, snapshot: snapshot, now: time.Now()}, args)
 		})
