@@ -342,3 +342,13 @@ func TestEventList_WarnsOfReadOnlyUserInLargeGroup(t *testing.T) {
 		"event", "list", "tenants/sync", "--endpoints", s.endpoints, "--user", "reader").
 		require(t, exitOK, "a group has no members, and this etcd user may only read")
 }
+
+// A record of a later format shows whether the command has read it.
+func TestPartitionRemove_AbandonedSkipsCheckpoints(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put(billingKeys+"checkpoint/departed", `{"format":99}`)
+	s.put(billingKeys+"control/abandoned", `{"partitions":["z"],"counted":1}`)
+
+	require.Contains(t, s.succeed("partition remove orders/billing --abandoned").stdout, "removed 1 abandoned partition")
+}

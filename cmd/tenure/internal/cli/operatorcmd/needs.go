@@ -22,7 +22,7 @@ type needs struct {
 	// member is a member that the command names, or "".
 	member string
 
-	// noCheckpoints means that the command reads the checkpoints itself.
+	// noCheckpoints means that the command needs no checkpoints, or reads them itself.
 	noCheckpoints bool
 }
 
