@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 )
@@ -62,6 +63,30 @@ func (l Limits) check(r io.Reader) error {
 	}
 
 	return fmt.Errorf("%w: the limit is %s lines", ErrTooLarge, screen.Number(l.Lines))
+}
+
+// Meter returns a writer that passes lines on to w, and calls exceeded once if they go beyond the limits.
+func (l Limits) Meter(w io.Writer, exceeded func()) io.Writer {
+	return &meter{w: w, left: l, exceeded: sync.OnceFunc(exceeded)}
+}
+
+type meter struct {
+	w        io.Writer
+	left     Limits
+	exceeded func()
+}
+
+func (m *meter) Write(text []byte) (int, error) {
+	n, err := m.w.Write(text)
+
+	m.left.Lines -= bytes.Count(text[:n], []byte{'\n'})
+	m.left.Bytes -= int64(n)
+
+	if m.left.Lines < 0 || m.left.Bytes < 0 {
+		m.exceeded()
+	}
+
+	return n, err //nolint:wrapcheck // The caller names what it writes.
 }
 
 // chunks keeps what is written to it. A single buffer would need twice the memory while it grows.

@@ -51,3 +51,27 @@ func TestReadLines_StatesLimitOfLongLineThatIsNoJSON(t *testing.T) {
 	_, err = ReadLines(strings.NewReader(strings.Repeat("x\n", maxLine)))
 	require.ErrorContains(t, err, "invalid character")
 }
+
+func TestLimits_MeterAgreesWithCheck(t *testing.T) {
+	t.Parallel()
+
+	limits := Limits{Lines: 3, Bytes: 1 << 20}
+	fullLine := "{}" + strings.Repeat(" ", 1<<20-3) + "\n"
+
+	for _, lines := range [][]string{
+		{"{}\n", "{}\n{}\n"}, {"{}\n", "{}\n{}\n", "{}\n", "{}\n"}, {fullLine}, {fullLine, "{}\n"},
+	} {
+		var file strings.Builder
+		var calls []error
+
+		w := limits.Meter(&file, func() { calls = append(calls, ErrTooLarge) })
+		for _, text := range lines {
+			_, err := io.WriteString(w, text)
+			require.NoError(t, err)
+		}
+
+		_, err := limits.Check(strings.NewReader(file.String()))
+		require.LessOrEqual(t, len(calls), 1)
+		require.Equal(t, errors.Is(err, ErrTooLarge), len(calls) == 1)
+	}
+}

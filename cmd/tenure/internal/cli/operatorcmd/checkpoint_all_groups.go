@@ -51,7 +51,7 @@ func exportAllGroups(ctx context.Context, a *cli.App, file string, f exportFlags
 		}
 
 		if file == "-" {
-			return writeGroups(a.Stdout, all)
+			return writeGroups(metered(a, a.Stdout), all)
 		}
 
 		return exportToFile(a, file, all...)

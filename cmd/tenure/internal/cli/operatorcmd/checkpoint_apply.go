@@ -9,6 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -146,12 +147,29 @@ func (s *groupScope) deriveAgain(r *rewrite) error {
 	}
 
 	r.since = now
-	return cmp.Or(transfer.WriteCorrections(s.Stdout, changed), r.refusalOf(r.plan()))
+	return cmp.Or(transfer.WriteCorrections(s.recordOutput(), changed), r.refusalOf(r.plan()))
 }
 
 // printRecords prints the records of partitions to standard output, in the format of an export.
 func (s *groupScope) printRecords(since *groups.Snapshot, ids []string) error {
-	return writeRecords(s.Stdout, since, exportable(since, ids))
+	return writeRecords(s.recordOutput(), since, exportable(since, ids))
+}
+
+// recordOutput returns standard output, metered over all records that the command prints.
+func (s *groupScope) recordOutput() io.Writer {
+	if s.records == nil {
+		s.records = metered(s.App, s.Stdout)
+	}
+
+	return s.records
+}
+
+// metered returns a writer for records, which notes it if an import would refuse their size.
+func metered(a *cli.App, w io.Writer) io.Writer {
+	return transfer.DefaultLimits().Meter(w, func() {
+		a.Notef("the output exceeds the limits of an import, which will need --any-size and %s of memory for each line",
+			memoryPerLine)
+	})
 }
 
 // writeRecords writes the records of partitions in the format of an export, without copying all of them first.

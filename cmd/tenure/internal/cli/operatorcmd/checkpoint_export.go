@@ -160,7 +160,7 @@ func exportToFile(a *cli.App, name string, snapshots ...*groups.Snapshot) error 
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}
 
-	err = errors.Join(writeGroups(file, snapshots), file.Sync(), file.Close())
+	err = errors.Join(writeGroups(metered(a, file), snapshots), file.Sync(), file.Close())
 	if err == nil && former != nil {
 		kept := unusedName(name)
 		a.Notef("the earlier %s is now %s", name, kept)

@@ -3,6 +3,7 @@ package operatorcmd
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -37,6 +38,7 @@ type groupScope struct {
 	pulse  *monitor.Pulse // logs while the mirror may be stale
 
 	lastView *inspect.View // see viewOf
+	records  io.Writer     // see recordOutput
 }
 
 // viewOf returns the view of a snapshot. It keeps the latest one, which takes long to build for a large group.
