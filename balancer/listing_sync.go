@@ -144,7 +144,7 @@ func (l *listing) synced(result syncResult, err error) {
 		l.loop.fail(err)
 	}
 
-	switch lacked := len(without(result.stated.lacks, l.stated.lacks)); {
+	switch lacked := len(groups.Without(result.stated.lacks, l.stated.lacks)); {
 	case lacked == 0:
 	case 4*lacked <= result.listed:
 		rest := min(max(minRest, time.Duration(len(l.known))*restPerPartition), l.env.options.SourceInterval)
@@ -212,7 +212,7 @@ func (l *listing) sync(ctx context.Context, member *membership, in syncInput) (s
 		return result, err
 	}
 
-	more := without(in.known, listed)
+	more := groups.Without(in.known, listed)
 	if len(more) == 0 && l.env.isFinite() {
 		result.coveredBy = groups.DigestPartitions(listed)
 	}
@@ -236,7 +236,7 @@ func (l *listing) lacking(listed []string, in syncInput) []string {
 	// If we kept only the lacks that had room in the record, they would fit, and look complete.
 	mayLack := in.mayLack || in.stated.lacksMore
 
-	return slices.DeleteFunc(without(listed, in.known), func(id string) bool {
+	return slices.DeleteFunc(groups.Without(listed, in.known), func(id string) bool {
 		_, isAwaited := in.awaited[id]
 		mustCallFirst := isAwaited || !mayLack
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"maps"
 	"time"
+
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // droppedSet holds the partitions that the source has recently stopped listing. The member's record marks them among
@@ -25,7 +27,7 @@ func (d droppedSet) has(id string) bool {
 func (d droppedSet) follow(before, after []string) {
 	maps.DeleteFunc(d, func(id string, _ time.Time) bool { return contains(after, id) })
 
-	for _, id := range without(before, after) {
+	for _, id := range groups.Without(before, after) {
 		d[id] = time.Time{}
 	}
 }

@@ -63,7 +63,7 @@ func (a Abandoned) With(ids []string) Abandoned {
 
 // Without returns a without some partitions, which must be in byte order.
 func (a Abandoned) Without(ids []string) Abandoned {
-	left := without(a.Partitions, ids)
+	left := Without(a.Partitions, ids)
 	if len(left) == len(a.Partitions) {
 		return a
 	}
@@ -80,21 +80,6 @@ func (a Abandoned) Has(id string) bool {
 // Equal reports whether all fields are equal.
 func (a Abandoned) Equal(other Abandoned) bool {
 	return a.Counted == other.Counted && a.WereMany == other.WereMany && slices.Equal(a.Partitions, other.Partitions)
-}
-
-// without returns the ids that are not among others. Both must be in byte order, and both can be long.
-func without(ids, others []string) (left []string) {
-	for _, id := range ids {
-		for len(others) > 0 && others[0] < id {
-			others = others[1:]
-		}
-
-		if len(others) == 0 || others[0] != id {
-			left = append(left, id)
-		}
-	}
-
-	return left
 }
 
 // Abandoned returns all abandoned partitions of the group: those of the planner's record that have not returned, and
@@ -252,7 +237,7 @@ func (s *Store) AwaitMembers(ctx context.Context, group tenure.Group, ids []stri
 
 	ids = slices.Sorted(slices.Values(ids))
 	err = s.editAbandoned(ctx, group, func(a Abandoned) Abandoned {
-		added := without(ids, a.Partitions)
+		added := Without(ids, a.Partitions)
 		room := min(len(added), max(0, maxAbandoned-len(a.Partitions)))
 		omitted = added[room:]
 

@@ -294,3 +294,15 @@ func (s *Store) ListPartitions(ctx context.Context, group tenure.Group) ([]strin
 func (s *Store) AddPartitions(ctx context.Context, group tenure.Group, ids []string) error {
 	return s.NewList(group, paged.OneRecord).Add(ctx, ids)
 }
+
+// Without returns the ids that are not in others, which must be in byte order. ids may have any order, and keep it.
+func Without(ids, others []string) []string {
+	var left []string
+	for _, id := range ids {
+		if _, found := slices.BinarySearch(others, id); !found {
+			left = append(left, id)
+		}
+	}
+
+	return left
+}
