@@ -133,15 +133,19 @@ func (l *listing) startSync(ctx context.Context, member *membership, compared co
 		stated:   l.stated,
 	}
 
-	l.loop.runTask(ctx, &l.syncTask, "sync the list of partitions", func(ctx context.Context) (taskResult, error) {
-		return l.sync(ctx, member, in)
-	})
+	var result syncResult
+	request := func(ctx context.Context) (err error) {
+		result, err = l.sync(ctx, member, in)
+		return err
+	}
+
+	l.loop.RunTask(ctx, &l.syncTask, "sync the list of partitions", request, func(err error) { l.synced(result, err) })
 }
 
 // synced handles the result of sync.
 func (l *listing) synced(result syncResult, err error) {
 	if errors.Is(err, groups.ErrTooManyPartitions) || errors.Is(err, groups.ErrOwnerInUse) || groups.IsRefusal(err) {
-		l.loop.fail(err)
+		l.loop.Fail(err)
 	}
 
 	switch lacked := len(groups.Without(result.stated.lacks, l.stated.lacks)); {
@@ -162,7 +166,7 @@ func (l *listing) synced(result syncResult, err error) {
 	if err != nil {
 		l.mayLack = true
 		l.isStale = false
-		l.reviewAt = l.syncTask.notBefore
+		l.reviewAt = l.syncTask.NotBefore()
 
 		return
 	}

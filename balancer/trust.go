@@ -79,12 +79,12 @@ func followTerm(ctx context.Context, term *lease.Term, to *loop) {
 
 		t := &trust{term: term, remaining: term.Remaining, stopTimeout: timeout, termCtx: termCtx}
 		t.ctx, t.end = context.WithCancelCause(termCtx) //nolint:fatcontext // The contexts are not nested.
-		to.post(trustBeganMsg{trust: t})
+		to.Post(trustBeganMsg{trust: t})
 
 		// The handlers are canceled here and not in the loop, which may be busy or stuck.
 		termLasts := sleepInTerm(ctx, term, func() time.Duration { return term.Remaining() - timeout })
 		t.end(ErrTrustEnded)
-		to.post(trustEndedMsg{trust: t})
+		to.Post(trustEndedMsg{trust: t})
 
 		if !termLasts {
 			return

@@ -58,10 +58,10 @@ func lists() []Defect {
 			edit(planner, "want.go", `(m.LacksMore && hasCompleteLacks)`, `(false && hasCompleteLacks)`),
 		}, Finder{"balancer", "TestLists_VeryWrongOneStopsNoPartition"}},
 		{"A leaving member waits for goroutines that are waiting for its inbox", []build.Edit{
-			edit("balancer", "leave.go", `	rc.loop.stop()
+			edit("balancer", "leave.go", `	rc.loop.Stop()
 `, ``),
-			edit("balancer", "leave.go", `	rc.loop.goroutines.Wait()`, `	rc.loop.stop()
-	rc.loop.goroutines.Wait()`),
+			edit("balancer", "leave.go", `	rc.loop.AwaitGoroutines()`, `	rc.loop.Stop()
+	rc.loop.AwaitGoroutines()`),
 		}, Finder{"balancer", "TestLeave_EndsDespiteLateResults"}},
 	}
 }
