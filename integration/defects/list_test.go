@@ -43,16 +43,16 @@ func lists() []Defect {
 			edit(groups, "list.go", `head.Digest != DigestPartitions(list.ids)`, `false`), // This would notice it too.
 		}, Finder{"balancer", "TestPrune_OverwritesNoPageFromLostEvent"}},
 		{"A requested call of the source is not repeated if it fails", []build.Edit{
-			edit("balancer", "source.go", `if isOwed {`, `if isOwed && result.err == nil {`),
+			edit("balancer/internal/listing", "source.go", `if isOwed {`, `if isOwed && result.err == nil {`),
 		}, Finder{"balancer", "TestSource_FailedCallOfSuccessorIsRepeated"}},
 		{"A member keeps lacking partitions that have left the list", []build.Edit{
-			edit("balancer", "listing.go", `l.reviewAt = time.Now().Add(pause)`, `_ = pause`),
+			edit("balancer/internal/listing", "listing.go", `l.reviewAt = time.Now().Add(pause)`, `_ = pause`),
 		}, Finder{"balancer", "TestRefresh_OfOneMemberSharesReturningPartitions"}},
 		{"Each change of a list rewrites all assignments", []build.Edit{
 			edit(planner, "difference.go", `previous.Digest = next.Digest`, `_ = next.Digest`),
 		}, Finder{"balancer", "TestPages_ChangeRewritesOnlyItsOwn"}},
 		{"Requested calls of the source have no pause", []build.Edit{
-			edit("balancer", "source.go", `time.Now().Add(sourcePause)`, `time.Now()`),
+			edit("balancer/internal/listing", "source.go", `time.Now().Add(SourcePause)`, `time.Now()`),
 		}, Finder{"balancer", "TestRefresh_HasBoundedRate"}},
 		{"A member that cannot name all that it lacks is assigned further partitions", []build.Edit{
 			edit(planner, "want.go", `(m.LacksMore && hasCompleteLacks)`, `(false && hasCompleteLacks)`),

@@ -24,17 +24,17 @@ func sources() []Defect {
 			edit(planner, "prune.go", `!next.WereMany && `, ``),
 		}, Finder{"balancer", "TestAbandoned_AreNotExcusedOnceTheyAreMany"}},
 		{"A member says forever that it has dropped a partition", []build.Edit{
-			edit("balancer", "source_dropped.go", `d[id] = next`, `_ = next`),
+			edit("balancer/internal/listing", "dropped.go", `d[id] = next`, `_ = next`),
 		}, Finder{"balancer", "TestAbandoned_AlthoughAnotherSourceOnceDroppedThem"}},
 		{"The planner records a partition whose loss an operator has just accepted", []build.Edit{
 			edit("internal/groups", "abandoned.go", `txn.Unchanged(view.sets.listKey, view.list.revision)`,
 				`txn.NotPutSince(view.sets.listKey, view.list.revision+1000)`),
 		}, Finder{"internal/groups", "TestSetAbandoned_YieldsToRemovalFromList"}},
 		{"A call of the source has only the interval", []build.Edit{
-			edit("balancer", "source.go", `minSourceTimeout = time.Minute`, `minSourceTimeout = 0`),
+			edit("balancer/internal/listing", "source.go", `minSourceTimeout = time.Minute`, `minSourceTimeout = 0`),
 		}, Finder{"balancer", "TestSource_MayTakeLongerThanItsInterval"}},
 		{"A list of invalid IDs counts as empty", []build.Edit{
-			edit("balancer", "source.go", `len(valid) == 0 || `, ``),
+			edit("balancer/internal/listing", "source.go", `len(valid) == 0 || `, ``),
 		}, Finder{"balancer", "TestSource_WithOnlyInvalidIDsFails"}},
 		{"Doctor advises deleting checkpoints while the source is in doubt", []build.Edit{
 			edit(inspect, "unlisted.go", ` || !v.confirmsRemovals():`, `:`),
