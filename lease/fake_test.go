@@ -279,7 +279,7 @@ func (f *fakeEtcd) maxConcurrentRenewals() int {
 
 // The keeper's etcd interface.
 
-func (f *fakeEtcd) grant(ctx context.Context, _ time.Duration) (*pb.LeaseGrantResponse, error) {
+func (f *fakeEtcd) Grant(ctx context.Context, _ time.Duration) (*pb.LeaseGrantResponse, error) {
 	response := &pb.LeaseGrantResponse{TTL: wholeSeconds(f.ttl)}
 	header, err := f.roundTrip(ctx, grantRequest, func() error {
 		f.lastID++
@@ -292,9 +292,9 @@ func (f *fakeEtcd) grant(ctx context.Context, _ time.Duration) (*pb.LeaseGrantRe
 	return response, err
 }
 
-func (*fakeEtcd) shortestTTL(context.Context) (time.Duration, error) { return 2 * time.Second, nil }
+func (*fakeEtcd) ShortestTTL(context.Context) (time.Duration, error) { return 2 * time.Second, nil }
 
-func (f *fakeEtcd) keepAlive(
+func (f *fakeEtcd) KeepAlive(
 	ctx context.Context, id clientv3.LeaseID, _ time.Duration,
 ) (*pb.LeaseKeepAliveResponse, bool, error) {
 	f.update(func() {
@@ -340,7 +340,7 @@ func (f *fakeEtcd) renew(id clientv3.LeaseID) time.Duration {
 	}
 }
 
-func (f *fakeEtcd) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error) {
+func (f *fakeEtcd) TimeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseTimeToLiveResponse, error) {
 	response := &pb.LeaseTimeToLiveResponse{ID: int64(id), TTL: -1}
 	header, err := f.roundTrip(ctx, timeToLiveRequest, func() error {
 		if left := time.Until(f.expiries[id]); left > 0 {
@@ -363,7 +363,7 @@ func (f *fakeEtcd) timeToLive(ctx context.Context, id clientv3.LeaseID) (*pb.Lea
 	return response, err
 }
 
-func (f *fakeEtcd) read(
+func (f *fakeEtcd) Read(
 	ctx context.Context, reads []clientv3.Op, _ time.Duration,
 ) (*clientv3.TxnResponse, time.Duration, error) {
 	sent := time.Now()
@@ -386,7 +386,7 @@ func (f *fakeEtcd) read(
 	return &clientv3.TxnResponse{Header: header}, time.Since(sent), err
 }
 
-func (f *fakeEtcd) revoke(ctx context.Context, id clientv3.LeaseID) error {
+func (f *fakeEtcd) Revoke(ctx context.Context, id clientv3.LeaseID) error {
 	_, err := f.roundTrip(ctx, revokeRequest, func() error {
 		f.revocations = append(f.revocations, id)
 		if !time.Now().Before(f.expiries[id]) {
@@ -400,21 +400,21 @@ func (f *fakeEtcd) revoke(ctx context.Context, id clientv3.LeaseID) error {
 	return err
 }
 
-func (f *fakeEtcd) revokeWithCopies(ctx context.Context, id clientv3.LeaseID) error {
-	return f.revoke(ctx, id)
+func (f *fakeEtcd) RevokeWithCopies(ctx context.Context, id clientv3.LeaseID) error {
+	return f.Revoke(ctx, id)
 }
 
-func (f *fakeEtcd) grantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
-	granted, err := f.grant(ctx, ttl)
+func (f *fakeEtcd) GrantWithCopies(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
+	granted, err := f.Grant(ctx, ttl)
 	return clientv3.LeaseID(granted.GetID()), err
 }
 
-func (f *fakeEtcd) writeWithCopies(ctx context.Context, _ []clientv3.Op, _ time.Duration) error {
+func (f *fakeEtcd) WriteWithCopies(ctx context.Context, _ []clientv3.Op, _ time.Duration) error {
 	_, err := f.roundTrip(ctx, writeRequest, func() error { return nil })
 	return err
 }
 
-func (*fakeEtcd) close() {}
+func (*fakeEtcd) Close() {}
 
 // roundTrip carries a request to etcd, calls serve there with mu held, and carries the response back.
 func (f *fakeEtcd) roundTrip(ctx context.Context, kind requestKind, serve func() error) (*pb.ResponseHeader, error) {

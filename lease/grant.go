@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcd/leaserpc"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
@@ -62,7 +63,7 @@ func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, 
 		return true
 	}
 
-	err := persist(ctx, retry.NewBackoff(grantMinBackoff, grantMaxBackoff), attempt, logIfRetriable)
+	err := leaserpc.Persist(ctx, retry.NewBackoff(grantMinBackoff, grantMaxBackoff), attempt, logIfRetriable)
 	return granted, err
 }
 
@@ -75,13 +76,13 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	// The revision and the clock are read before the request: the response cannot be older than either.
 	minRevision, _ := k.cluster.latest()
 	sent := k.now()
-	granted, err := k.etcd.grant(ctx, k.ttl)
+	granted, err := k.etcd.Grant(ctx, k.ttl)
 	if err != nil {
 		return nil, starvation.Explain(err, k.Starvation)
 	}
 
 	if granted.GetHeader().GetClusterId() == 0 {
-		return nil, errKine
+		return nil, leaserpc.ErrKine
 	}
 
 	took := k.now() - sent

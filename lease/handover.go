@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/etcd/leaserpc"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -159,12 +160,12 @@ func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID, latency time.D
 
 	// After a signal, Close has time for only two attempts. If both went to a hung node, the successor would wait for the
 	// TTL. Other revocations can wait, and copies would burden an etcd that is recovering.
-	send := k.etcd.revoke
+	send := k.etcd.Revoke
 	if k.isClosed() {
-		send = k.etcd.revokeWithCopies
+		send = k.etcd.RevokeWithCopies
 	}
 
-	return persistWithLatency(ctx, latency, wait, func(ctx context.Context) error {
+	return leaserpc.PersistWithLatency(ctx, latency, wait, func(ctx context.Context) error {
 		// A lease that is gone counts as revoked: it has expired, or the response to an earlier attempt was lost.
 		err := send(ctx, id)
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {

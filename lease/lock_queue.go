@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcd/leaserpc"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -118,7 +119,8 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 
 // readQueue reads a lock's queue. It is the first request of a call, so it logs the reason for each retry.
 func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logger) (queue []lockRecord, err error) {
-	err = persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(attempt context.Context) error {
+	wait := retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff)
+	err = leaserpc.Persist(ctx, wait, func(attempt context.Context) error {
 		found, err := keys.Do(etcdrpc.RequireLeader(attempt), getRecords(key))
 		if err == nil {
 			queue = queueOf(key, found.Get().Kvs)
@@ -126,12 +128,12 @@ func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logge
 		}
 
 		err = etcdrpc.Classify(err)
-		if ctx.Err() == nil && retriableAtStart(err) {
+		if ctx.Err() == nil && leaserpc.RetriableAtStart(err) {
 			log.Warn("etcd does not respond (will retry)", zap.Error(err))
 		}
 
 		return err
-	}, retriableAtStart)
+	}, leaserpc.RetriableAtStart)
 
 	return queue, explainDenial(key, err)
 }

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/internal/etcd/leaserpc"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -68,7 +69,7 @@ func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, etcdrpc.MaxWatchDuration)
 	defer cancel()
 
-	for response := range etcdrpc.Watch(ctx, c.shared.client, key, clientv3.WithRev(since+1)) {
+	for response := range etcdrpc.Watch(ctx, c.client, key, clientv3.WithRev(since+1)) {
 		if len(response.Events) > 0 {
 			return true
 		}
@@ -79,7 +80,7 @@ func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
 
 // check reads a record once. If that fails, the revision is 0, and the record counts as unchanged.
 func (c *candidate) check(ctx context.Context, v version) (revision int64, unchanged bool) {
-	ctx, cancel := context.WithTimeout(etcdrpc.RequireLeader(ctx), minAttemptTimeout)
+	ctx, cancel := context.WithTimeout(etcdrpc.RequireLeader(ctx), leaserpc.MinAttemptTimeout)
 	defer cancel()
 
 	found, err := c.keys.Get(ctx, v.key)

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcd/leaserpc"
 )
 
 // After an outage, the dependent's keys may still be on the old lease. Revoking it first would delete them, and
@@ -195,7 +196,7 @@ func TestReclaim_RevokesOldLeaseOnceOnSlowEtcd(t *testing.T) {
 		reclaim := await(t, reclaims)
 
 		// Each request takes longer than the shortest timeout, and so does the reclaim.
-		const latency = minAttemptTimeout * 3 / 2
+		const latency = leaserpc.MinAttemptTimeout * 3 / 2
 		etcd.delayMessages(latency / 2)
 		elapse(latency)
 		reclaim.finish(nil)

@@ -223,3 +223,14 @@ func (t *Term) expiryErr() error {
 
 	return fmt.Errorf("no renewal was confirmed in time: %w", starvation.Explain(err, t.starved))
 }
+
+// slack returns how long the term can afford to wait for a request without copying it.
+func (t *Term) slack() time.Duration {
+	// If the leader hangs, the election uses up much of the trust, and each request after it may still go to that node.
+	if t.Remaining() < t.ttl/renewDivisor {
+		return 0
+	}
+
+	// If etcd suddenly slows down, the requests of all members are later than expected. Early copies would overload it.
+	return t.ttl / hedgeDivisor
+}

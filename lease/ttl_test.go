@@ -87,15 +87,6 @@ func TestDefaultTTL_IsProbedOncePerClient(t *testing.T) {
 	}
 
 	require.EqualValues(t, 1, probes.Load())
-
-	// The cached result must not keep a closed client in memory.
-	require.NoError(t, client.Close())
-	require.Eventually(t, func() bool {
-		clients.Lock()
-		defer clients.Unlock()
-
-		return clients.shortestTTLs[client] == 0
-	}, testTimeout, time.Millisecond)
 }
 
 // Handlers stop a tenth of the TTL before trust expires. With the default TTL, an election never stops them, regardless

@@ -11,13 +11,13 @@ func outages() []Defect {
 			edit("internal/etcdrpc", "hedge.go", `for range hedgeCopies {`, `for range 1 {`),
 		}, Finder{"lease", "TestHedge_KeepsTrustWhileNodesHang"}},
 		{"Each read of a slow cluster is copied", []build.Edit{
-			edit("lease", "hedge.go", `copyFactor*expected`, `0*expected`),
-		}, Finder{"lease", "TestHedge_SparesSlowCluster"}},
+			edit("internal/etcd/leaserpc", "hedge.go", `copyFactor*expected`, `0*expected`),
+		}, Finder{"internal/etcd/leaserpc", "TestHedge_SparesSlowCluster"}},
 		{"A sudden slowdown makes every member send copies", []build.Edit{
-			edit("lease", "hedge.go", `minCopyDelay, slack,`, `minCopyDelay, 0*slack,`),
+			edit("internal/etcd/leaserpc", "hedge.go", `minCopyDelay, slack,`, `minCopyDelay, 0*slack,`),
 		}, Finder{"lease", "TestHedge_WaitsWhileLeaseCanAffordIt"}},
 		{"Copies wait although trust is running out", []build.Edit{
-			edit("lease", "hedge.go", `t.Remaining() < t.ttl/renewDivisor`, `false`),
+			edit("lease", "term.go", `t.Remaining() < t.ttl/renewDivisor`, `false`),
 		}, Finder{"lease", "TestHedge_HurriesAfterLateKeepAlive"}},
 		{"The first member to return plans without the others", []build.Edit{
 			edit("internal/groups", "planner.go", `maxReturnWaits = 2`, `maxReturnWaits = 0`),

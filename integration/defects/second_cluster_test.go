@@ -37,7 +37,7 @@ func secondClusters() []Defect {
 			edit(connect, "successor.go", `latest = max(latest, rival.GetRevision())`, `_ = rival`),
 		}, Finder{"cmd/tenure", "TestRestore_BesideRunningClusterIsNotFollowed"}},
 		{"A TTL that one etcd node has raised is trusted", []build.Edit{
-			edit("lease", "etcd.go", `err != nil || raised <= asked`, `true`),
+			edit("internal/etcd/leaserpc", "client.go", `err != nil || raised <= asked`, `true`),
 		}, Finder{"lease", "TestGrant_HoldsOnNodesWithShorterElectionTimeout"}},
 	}
 }

@@ -1,4 +1,4 @@
-package lease
+package leaserpc
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	// errKine is returned if the response to a grant has no cluster ID.
-	errKine = fmt.Errorf("%w: it is kine (k3s) and not etcd, and lacks the transactions and leases that Tenure needs",
+	// ErrKine is returned if the response to a grant has no cluster ID.
+	ErrKine = fmt.Errorf("%w: it is kine (k3s) and not etcd, and lacks the transactions and leases that Tenure needs",
 		tenure.ErrUnsupported)
 
 	errProxyWithUsers = fmt.Errorf("%w: it is etcd's gRPC proxy, which renews leases without the user's token, and this "+
@@ -32,9 +32,12 @@ const (
 	oldestMinor = 5
 )
 
-// checkVersion returns an error if the server is too old. It returns nil if it cannot determine the version.
-func checkVersion(ctx context.Context, client *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(etcdrpc.WithoutMetadata(ctx), minAttemptTimeout)
+// CheckVersion returns an error if the server is too old. It returns nil if it cannot determine the version.
+//
+// connect.CheckVersion does not replace it: a program's own client never passes that check, which also rejects a
+// version that it cannot parse.
+func CheckVersion(ctx context.Context, client *clientv3.Client) error {
+	ctx, cancel := context.WithTimeout(etcdrpc.WithoutMetadata(ctx), MinAttemptTimeout)
 	defer cancel()
 
 	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
@@ -54,16 +57,16 @@ func checkVersion(ctx context.Context, client *clientv3.Client) error {
 	return nil
 }
 
-// checkRenewable returns an error if a lease with this TTL cannot be kept alive through the client's endpoints. It
+// CheckRenewable returns an error if a lease with this TTL cannot be kept alive through the client's endpoints. It
 // returns nil if it cannot determine that.
-func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error {
-	client := r.shared.client
+func (c *Client) CheckRenewable(ctx context.Context, ttl time.Duration) error {
+	client := c.shared.client
 	if ttl >= minProxyTTL && client.Username == "" {
 		// Such a lease can be kept alive through a proxy, too.
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(etcdrpc.WithoutMetadata(ctx), minAttemptTimeout)
+	ctx, cancel := context.WithTimeout(etcdrpc.WithoutMetadata(ctx), MinAttemptTimeout)
 	defer cancel()
 
 	response, err := client.MemberList(ctx)
@@ -86,7 +89,7 @@ func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error 
 	// and a client may have a user although it is not. Authenticate fails in that case.
 	if _, err := client.Authenticate(ctx, client.Username, client.Password); err != nil {
 		// A client with a password would renew without a keepalive stream, and the proxy does not respond to that.
-		r.shared.viaProxy.Store(true)
+		c.shared.viaProxy.Store(true)
 		return nil
 	}
 

@@ -1,4 +1,4 @@
-package lease
+package leaserpc
 
 import (
 	"context"
@@ -19,8 +19,8 @@ import (
 // A renewal with a holdover takes two.
 const maxIdleStreams = 8
 
-// shared is the state that the keepers and locks of one etcd client share.
-type shared struct {
+// Shared is the state that the keepers and locks of one etcd client share.
+type Shared struct {
 	client *clientv3.Client
 	conn   grpc.ClientConnInterface
 	users  int // guarded by the mutex of clients
@@ -50,21 +50,21 @@ type keepAliveStream struct {
 var clients = struct {
 	sync.Mutex
 
-	shared       map[*clientv3.Client]*shared
+	shared       map[*clientv3.Client]*Shared
 	shortestTTLs map[*clientv3.Client]time.Duration // until the client is closed
 }{
-	shared:       make(map[*clientv3.Client]*shared),
+	shared:       make(map[*clientv3.Client]*Shared),
 	shortestTTLs: make(map[*clientv3.Client]time.Duration),
 }
 
-// share returns the client's shared state. The caller must release it.
-func share(client *clientv3.Client) *shared {
+// Share returns the client's shared state. The caller must release it.
+func Share(client *clientv3.Client) *Shared {
 	clients.Lock()
 	defer clients.Unlock()
 
 	s := clients.shared[client]
 	if s == nil {
-		s = &shared{client: client, conn: etcdrpc.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
+		s = &Shared{client: client, conn: etcdrpc.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
 		clients.shared[client] = s
 	}
 
@@ -72,8 +72,11 @@ func share(client *clientv3.Client) *shared {
 	return s
 }
 
-// release closes the keepalive streams if the caller was the last user.
-func (s *shared) release() {
+// KV returns the client's KV. With a password, only one request of all keepers and locks authenticates at a time.
+func (s *Shared) KV() clientv3.KV { return etcdrpc.KV(s.client, s.conn) } //nolint:ireturn // etcd's interface
+
+// Release closes the keepalive streams if the caller was the last user.
+func (s *Shared) Release() {
 	clients.Lock()
 	defer clients.Unlock()
 
@@ -85,7 +88,7 @@ func (s *shared) release() {
 }
 
 // takeIdle returns the most recently used keepalive stream, or nil if none is idle.
-func (s *shared) takeIdle() *keepAliveStream {
+func (s *Shared) takeIdle() *keepAliveStream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -101,7 +104,7 @@ func (s *shared) takeIdle() *keepAliveStream {
 }
 
 // putIdle keeps a keepalive stream for a later renewal, or closes it if enough are idle.
-func (s *shared) putIdle(idle *keepAliveStream) {
+func (s *Shared) putIdle(idle *keepAliveStream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -113,7 +116,7 @@ func (s *shared) putIdle(idle *keepAliveStream) {
 	s.idle = append(s.idle, idle)
 }
 
-func (s *shared) closeIdle() {
+func (s *Shared) closeIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -1,4 +1,4 @@
-package lease
+package leaserpc
 
 import (
 	"context"
@@ -14,27 +14,27 @@ import (
 // Timeouts of one attempt to grant or revoke. The timeout doubles with each attempt: early attempts fail over quickly
 // from an unresponsive etcd node, and later ones give a slow node time to respond.
 const (
-	minAttemptTimeout = time.Second
-	maxAttemptTimeout = 8 * time.Second
+	MinAttemptTimeout = time.Second
+	MaxAttemptTimeout = 8 * time.Second
 	latencyFactor     = 4
 )
 
-// persist calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The
+// Persist calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The
 // timeout doubles with each attempt.
-func persist(
+func Persist(
 	ctx context.Context, wait *retry.Backoff, attempt func(context.Context) error, retriable func(error) bool,
 ) error {
-	return persistWithLatency(ctx, 0, wait, attempt, retriable)
+	return PersistWithLatency(ctx, 0, wait, attempt, retriable)
 }
 
-// persistWithLatency is persist for a caller that has just measured etcd's latency. A busy etcd applies a write even if
+// PersistWithLatency is Persist for a caller that has just measured etcd's latency. A busy etcd applies a write even if
 // it has timed out, so an attempt whose timeout is too short only adds to the load.
-func persistWithLatency(
+func PersistWithLatency(
 	ctx context.Context, latency time.Duration, wait *retry.Backoff, attempt func(context.Context) error,
 	retriable func(error) bool,
 ) error {
 	last := tenure.ErrUnreachable
-	timeout := min(max(minAttemptTimeout, latencyFactor*latency), maxAttemptTimeout)
+	timeout := min(max(MinAttemptTimeout, latencyFactor*latency), MaxAttemptTimeout)
 
 	for {
 		bounded, cancel := context.WithTimeout(ctx, timeout)
@@ -53,21 +53,21 @@ func persistWithLatency(
 		}
 
 		if wait.Wait(ctx) != nil {
-			return withReason(ctx, last)
+			return WithReason(ctx, last)
 		}
 
-		timeout = min(2*timeout, maxAttemptTimeout)
+		timeout = min(2*timeout, MaxAttemptTimeout)
 	}
 }
 
-// retriableAtStart reports whether to retry a request during startup. At that point, a rejected password is a
+// RetriableAtStart reports whether to retry a request during startup. At that point, a rejected password is a
 // configuration error. Later, it probably means that the password is being rotated.
-func retriableAtStart(err error) bool {
+func RetriableAtStart(err error) bool {
 	return etcdrpc.IsTransient(err) && !etcdrpc.PasswordRefused(err)
 }
 
-// withReason returns ctx's error, combined with the error that kept the operation from completing, if there is one.
-func withReason(ctx context.Context, reason error) error {
+// WithReason returns ctx's error, combined with the error that kept the operation from completing, if there is one.
+func WithReason(ctx context.Context, reason error) error {
 	if reason == nil {
 		return ctx.Err()
 	}

@@ -1,4 +1,4 @@
-package lease
+package leaserpc
 
 import (
 	"context"
@@ -13,9 +13,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"google.golang.org/grpc"
 
-	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // Without a proxy, renewals reuse one keepalive stream, and cost etcd one message each.
@@ -23,15 +22,15 @@ func TestRenewal_SharesStream(t *testing.T) {
 	t.Parallel()
 
 	var traffic streamTraffic
-	etcd := newRequests(etcdtest.Start(t).Client(t, traffic.count))
-	defer etcd.close()
+	etcd := New(etcdtest.Start(t).Client(t, traffic.count))
+	defer etcd.Close()
 
-	granted, err := etcd.grant(t.Context(), 10*time.Second)
+	granted, err := etcd.Grant(t.Context(), 10*time.Second)
 	require.NoError(t, err)
 
 	const renewals = 5
 	for range renewals {
-		response, viaProxy, err := etcd.keepAlive(t.Context(), clientv3.LeaseID(granted.GetID()), 0)
+		response, viaProxy, err := etcd.KeepAlive(t.Context(), clientv3.LeaseID(granted.GetID()), 0)
 		require.NoError(t, err)
 		require.Equal(t, granted.GetTTL(), response.GetTTL())
 		require.False(t, viaProxy)
@@ -46,51 +45,13 @@ func TestRenewal_SharesStream(t *testing.T) {
 func TestRenewal_SucceedsOnBusyEtcd(t *testing.T) {
 	t.Parallel()
 
-	etcd := &requests{shared: &shared{}, leases: &busyEtcd{}}
+	etcd := &Client{shared: &Shared{}, leases: &busyEtcd{}}
 	defer etcd.shared.closeIdle()
 
-	response, viaProxy, err := etcd.keepAlive(t.Context(), 7, 0)
+	response, viaProxy, err := etcd.KeepAlive(t.Context(), 7, 0)
 	require.NoError(t, err)
 	require.EqualValues(t, 10, response.GetTTL())
 	require.False(t, viaProxy)
-}
-
-// If one of a client's two connections goes silent, the lease is renewed over the other one. That includes a client
-// with a password, which renews without a keepalive stream.
-func TestRenewal_IsRetriedOnAnotherConnection(t *testing.T) {
-	testkit.SkipUnlessIntegration(t) // It waits for real leases.
-	t.Parallel()
-
-	withoutAuth := etcdtest.Start(t)
-	withAuth := etcdtest.Start(t)
-	etcdtest.EnableAuth(t, withAuth.Client(t), testPassword)
-
-	for name, test := range map[string]struct {
-		cluster *etcdtest.Cluster
-		config  []func(*clientv3.Config)
-	}{
-		"no password":            {withoutAuth, nil},
-		"password":               {withAuth, []func(*clientv3.Config){asUser("root")}},
-		"password, with options": {withAuth, []func(*clientv3.Config){asUser("root"), withDialOptions}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-
-			const ttl = 5 * time.Second
-
-			failing := faultproxy.New(t, test.cluster.Node(0).Address())
-			healthy := faultproxy.New(t, test.cluster.Node(0).Address())
-			client := etcdtest.NewClient(t, []string{failing.Addr(), healthy.Addr()}, test.config...)
-			term := awaitTerm(t, startKeeper(t, client, ttl))
-			awaitRenewal(t, term)
-
-			failing.Silence()
-			defer failing.Heal(faultproxy.DeliverHeld)
-
-			requireRenewedFor(t, term, 2*ttl)
-			require.NoError(t, term.Err())
-		})
-	}
 }
 
 // An etcd that shuts down waits for open gRPC streams, and confirms no renewal meanwhile. A client with DialOptions
@@ -100,16 +61,16 @@ func TestStreams_DoNotDelayEtcdRestart(t *testing.T) {
 
 	servers := make(chan *grpc.Server, 2) // before and after the restart
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.ServiceRegister = func(s *grpc.Server) { servers <- s } })
-	client := cluster.Client(t, withDialOptions)
-	etcd := newRequests(client)
-	defer etcd.close()
+	client := cluster.Client(t, func(cfg *clientv3.Config) { cfg.DialOptions = etcdrpc.DialOptions() })
+	etcd := New(client)
+	defer etcd.Close()
 
 	// The client has a keepalive stream and a watch stream open.
-	granted, err := etcd.grant(testContext(t), time.Hour)
+	granted, err := etcd.Grant(testContext(t), time.Hour)
 	require.NoError(t, err)
 
 	id := clientv3.LeaseID(granted.GetID())
-	_, _, err = etcd.keepAlive(testContext(t), id, 0)
+	_, _, err = etcd.KeepAlive(testContext(t), id, 0)
 	require.NoError(t, err)
 
 	watch := client.Watch(t.Context(), testKey, clientv3.WithRev(1))
@@ -125,7 +86,7 @@ func TestStreams_DoNotDelayEtcdRestart(t *testing.T) {
 	cluster.Node(0).Restart()
 	requireWatchSeesPut(t, client, watch, "after")
 
-	_, _, err = etcd.keepAlive(testContext(t), id, 0)
+	_, _, err = etcd.KeepAlive(testContext(t), id, 0)
 	require.NoError(t, err)
 }
 
@@ -136,9 +97,13 @@ func requireWatchSeesPut(t *testing.T, client *clientv3.Client, watch clientv3.W
 	_, err := client.Put(testContext(t), testKey, value)
 	require.NoError(t, err)
 
-	response := await(t, watch)
-	require.Len(t, response.Events, 1, response.Err())
-	require.Equal(t, value, string(response.Events[0].Kv.Value))
+	select {
+	case response := <-watch:
+		require.Len(t, response.Events, 1, response.Err())
+		require.Equal(t, value, string(response.Events[0].Kv.Value))
+	case <-time.After(testTimeout):
+		t.Fatalf("the watch had no event within %v", testTimeout)
+	}
 }
 
 // streamTraffic counts the gRPC streams that a client opens, and the messages that it sends on them.

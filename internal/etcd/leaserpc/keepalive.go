@@ -1,4 +1,4 @@
-package lease
+package leaserpc
 
 import (
 	"context"
@@ -14,44 +14,46 @@ import (
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
-// keepAlive implements etcd. Unless the client has a password, it uses the keepalive streams that all keepers of the
-// client share.
-func (r *requests) keepAlive(
+// KeepAlive sends one renewal and waits for the response. If viaProxy is true, the response may come from a proxy and
+// refer to an earlier renewal. A late request is copied, but not before slack has passed.
+//
+// Unless the client has a password, it uses the keepalive streams that all keepers of the client share.
+func (c *Client) KeepAlive(
 	ctx context.Context, id clientv3.LeaseID, slack time.Duration,
 ) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
 	switch {
-	case r.shared.viaProxy.Load():
+	case c.shared.viaProxy.Load():
 		// A gRPC proxy responds on its own schedule, so a late response is no sign of a hung node.
-		response, err = r.keepAliveOnStream(ctx, id)
-	case r.hasPassword:
-		response, err = r.keepAliveWithoutStream(ctx, id, slack)
+		response, err = c.keepAliveOnStream(ctx, id)
+	case c.hasPassword:
+		response, err = c.keepAliveWithoutStream(ctx, id, slack)
 	default:
-		response, err = r.keepAliveOnAnyStream(ctx, id, slack)
+		response, err = c.keepAliveOnAnyStream(ctx, id, slack)
 	}
 
 	// A new keepalive stream may have revealed a proxy.
-	return response, r.shared.viaProxy.Load(), err
+	return response, c.shared.viaProxy.Load(), err
 }
 
 // keepAliveOnAnyStream sends a renewal on a keepalive stream, and on new ones too if the response is late.
-func (r *requests) keepAliveOnAnyStream(
+func (c *Client) keepAliveOnAnyStream(
 	ctx context.Context, id clientv3.LeaseID, slack time.Duration,
 ) (*pb.LeaseKeepAliveResponse, error) {
-	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) { return r.keepAliveOnStream(ctx, id) }
+	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) { return c.keepAliveOnStream(ctx, id) }
 
-	if _, isRenewing := r.hedging.renewing.LoadOrStore(id, true); isRenewing {
+	if _, isRenewing := c.hedging.renewing.LoadOrStore(id, true); isRenewing {
 		return send(ctx)
 	}
 
-	defer r.hedging.renewing.Delete(id)
+	defer c.hedging.renewing.Delete(id)
 
 	awaitCopies := func(ctx context.Context) error {
-		if err := r.hedging.awaitCopies(ctx, slack); err != nil {
+		if err := c.hedging.awaitCopies(ctx, slack); err != nil {
 			return err
 		}
 
 		// The idle keepalive streams may all lead to the node that has not responded.
-		r.shared.closeIdle()
+		c.shared.closeIdle()
 		return nil
 	}
 
@@ -60,9 +62,9 @@ func (r *requests) keepAliveOnAnyStream(
 }
 
 // keepAliveOnStream sends a renewal on an idle keepalive stream, or on a new one.
-func (r *requests) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+func (c *Client) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
 	for {
-		stream := r.shared.takeIdle()
+		stream := c.shared.takeIdle()
 		isReused := stream != nil
 
 		// Later renewals will reuse a new keepalive stream, so it must outlive ctx.
@@ -74,16 +76,16 @@ func (r *requests) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (
 
 		// Canceling the keepalive stream is the only way to interrupt the wait for a response.
 		stop := context.AfterFunc(ctx, stream.cancel)
-		response, err := r.send(opening, stream, id)
+		response, err := c.send(opening, stream, id)
 		isStillOpen := stop()
 
 		if err == nil {
 			switch {
-			case r.shared.viaProxy.Load():
+			case c.shared.viaProxy.Load():
 				// While a keepalive stream is open, a proxy renews the lease on its own schedule and responds only then.
 				stream.cancel()
 			case isStillOpen:
-				r.shared.putIdle(stream)
+				c.shared.putIdle(stream)
 			}
 
 			return response, nil
@@ -91,12 +93,12 @@ func (r *requests) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (
 
 		// The idle keepalive streams probably use the same connection or etcd node, and would fail in the same way.
 		stream.cancel()
-		r.shared.closeIdle()
+		c.shared.closeIdle()
 
 		// A reused keepalive stream may have failed while it was idle: the connection broke, the etcd node stopped or the
 		// token expired. That says nothing about etcd now, so only the failure of a new one is reported.
 		if !isReused || ctx.Err() != nil {
-			return nil, r.failure(ctx, err)
+			return nil, c.failure(ctx, err)
 		}
 	}
 }
@@ -105,18 +107,18 @@ func (r *requests) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (
 //
 // On a new keepalive stream, it also renews a lease that cannot exist, to detect a proxy. etcd responds with a TTL of
 // 0. The gRPC proxy responds with the remaining TTL that etcd reports for such a lease, which is -1.
-func (r *requests) send(
+func (c *Client) send(
 	opening context.Context, stream *keepAliveStream, id clientv3.LeaseID,
 ) (*pb.LeaseKeepAliveResponse, error) {
 	ids := []clientv3.LeaseID{id}
 	if opening != nil {
-		opened, err := r.leases.LeaseKeepAlive(opening)
+		opened, err := c.leases.LeaseKeepAlive(opening)
 		if err != nil {
 			return nil, fmt.Errorf("open a keepalive stream: %w", err)
 		}
 
 		stream.Lease_LeaseKeepAliveClient = opened
-		if !r.shared.viaProxy.Load() {
+		if !c.shared.viaProxy.Load() {
 			ids = append(ids, clientv3.NoLease)
 		}
 	}
@@ -144,7 +146,7 @@ func (r *requests) send(
 		if clientv3.LeaseID(response.GetID()) != clientv3.NoLease {
 			renewed = response
 		} else if response.GetTTL() != 0 {
-			r.shared.viaProxy.Store(true)
+			c.shared.viaProxy.Store(true)
 		}
 	}
 
@@ -155,21 +157,21 @@ func (r *requests) send(
 // stream that it opens, which costs etcd more than thousands of renewals, so each renewal is sent as a unary call. To
 // etcd, that looks like a keepalive stream that the client closes after one message. etcd's gRPC proxy closes it
 // without a response.
-func (r *requests) keepAliveWithoutStream(
+func (c *Client) keepAliveWithoutStream(
 	ctx context.Context, id clientv3.LeaseID, slack time.Duration,
 ) (*pb.LeaseKeepAliveResponse, error) {
 	send := func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 		response := &pb.LeaseKeepAliveResponse{}
 		request := &pb.LeaseKeepAliveRequest{ID: int64(id)}
-		err := r.shared.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, request, response)
+		err := c.shared.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, request, response)
 		return response, err //nolint:wrapcheck // It is wrapped below.
 	}
 
 	// These renewals do not stay on a node that has responded, as those on a keepalive stream do. So each is hedged.
-	awaitCopies := func(ctx context.Context) error { return r.hedging.awaitCopies(ctx, slack) }
+	awaitCopies := func(ctx context.Context) error { return c.hedging.awaitCopies(ctx, slack) }
 	response, _, err := etcdrpc.Hedge(ctx, awaitCopies, send)
 	if err != nil {
-		return nil, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
+		return nil, c.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
 	}
 
 	return response, nil

@@ -1,4 +1,4 @@
-package lease
+package leaserpc
 
 import (
 	"context"
@@ -14,6 +14,9 @@ const (
 	minCopyDelay = 250 * time.Millisecond
 	copyFactor   = 8
 )
+
+// HedgeDivisor defines when a request for a lease is late: after TTL/HedgeDivisor.
+const HedgeDivisor = 12
 
 // hedging tells a hung node from a slow cluster. With a hung node, one request takes far longer than recent ones did,
 // and a copy gets a quick response. In a slow cluster, copies would only add to the load (decision 113).
@@ -46,16 +49,5 @@ func (h *hedging) awaitCopies(ctx context.Context, slack time.Duration) error {
 // copiesOfWrite returns the awaitCopies of a write for a lease of this TTL. Each copy is a Raft entry, so unlike that
 // of a renewal, it does not come earlier when little trust is left.
 func (h *hedging) copiesOfWrite(ttl time.Duration) func(context.Context) error {
-	return func(ctx context.Context) error { return h.awaitCopies(ctx, ttl/hedgeDivisor) }
-}
-
-// slack returns how long the term can afford to wait for a request without copying it.
-func (t *Term) slack() time.Duration {
-	// If the leader hangs, the election uses up much of the trust, and each request after it may still go to that node.
-	if t.Remaining() < t.ttl/renewDivisor {
-		return 0
-	}
-
-	// If etcd suddenly slows down, the requests of all members are later than expected. Early copies would overload it.
-	return t.ttl / hedgeDivisor
+	return func(ctx context.Context) error { return h.awaitCopies(ctx, ttl/HedgeDivisor) }
 }
