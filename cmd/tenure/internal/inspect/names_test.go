@@ -36,7 +36,7 @@ func TestNames_DropCommonPrefix(t *testing.T) {
 	} {
 		all := strings.Fields(ids)
 		require.Equal(t, strings.Fields(want), lists.Map(all, ShortNames(ownedBy(all...)).Of))
-		require.Equal(t, all, lists.Map(all, FullNames(ownedBy(all...)).Of))
+		require.Equal(t, all, lists.Map(all, new(Page).NamesOf(ownedBy(all...)).Of))
 	}
 }
 
@@ -58,5 +58,5 @@ func TestNames_SDKClientsUseHostName(t *testing.T) {
 	})}
 	want := []string{"web-3/2f1c", "web-3/9be0", "mine"}
 	require.Equal(t, want, lists.Map(New(s).Members, MemberView.Name))
-	require.Equal(t, want, lists.Map(MemberNames(s), FullNames(s).Of))
+	require.Equal(t, want, lists.Map(MemberNames(s), new(Page).NamesOf(s).Of))
 }
