@@ -15,7 +15,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -86,9 +85,9 @@ func awaitLines(t *testing.T, printed io.Reader, n int) {
 // kill kills a process and returns the time of the kill.
 func (c *crash) kill(t *testing.T, process *exec.Cmd, owner string) time.Time {
 	t.Helper()
-	members, err := admin.ListMembers(t.Context(), c.world.store.Store, c.group)
+	snapshot, err := c.world.store.Store.Read(t.Context(), c.group)
 	require.NoError(t, err)
-	for _, m := range members {
+	for _, m := range snapshot.Members {
 		if m.OwnerID == owner && !c.locked {
 			identity.ForgetLock(m.Lock)
 		}

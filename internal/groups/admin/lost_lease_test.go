@@ -82,9 +82,9 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 		require.Contains(t, seen.Controls.Drained, "b", name)
 		require.False(t, isInUse(seen), name)
 	}
-	members, err := ListMembers(ctx, copied.Store, group)
+	read, err := copied.Store.Read(ctx, group)
 	require.NoError(t, err)
-	require.Empty(t, members)
+	require.Empty(t, read.Members)
 
 	// Owners that are not members are detected, even though their old records still exist.
 	claimAll(t, copied, []tenure.Ownership{{
