@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/connectivity"
+
+	"github.com/tenure-go/tenure/internal/background"
 )
 
 const (
@@ -73,7 +75,7 @@ func (m *monitor) check(ctx context.Context, wasLost bool) (isLost bool) {
 
 	// This covers the whole round, because the client may lose its connection and get another during a probe.
 	whileConnected, disconnected := context.WithCancel(round)
-	defer start(whileConnected, func(ctx context.Context) {
+	defer background.Start(whileConnected, func(ctx context.Context) {
 		defer disconnected()
 		m.conn.Client.ActiveConnection().WaitForStateChange(ctx, connectivity.Ready)
 	})()
@@ -94,10 +96,10 @@ func (m *monitor) check(ctx context.Context, wasLost bool) (isLost bool) {
 
 	// While the connection is not ready, the wait below returns immediately, and the loop would spin.
 	if wasLost {
-		pause(ctx, recheckInterval)
+		background.Pause(ctx, recheckInterval)
 	}
 
-	return !pause(whileConnected, checkInterval)
+	return !background.Pause(whileConnected, checkInterval)
 }
 
 // awaitsRepair reports whether another cluster responds, or its node may be about to return as a new one of ours. The

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/tenure-go/tenure/internal/background"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
@@ -232,7 +233,7 @@ func (c pinnedCredentials) ClientHandshake(
 	delay := redialDelay - time.Since(c.pin.refusedAt)
 	c.pin.mu.Unlock()
 
-	if delay > 0 && !pause(ctx, delay) {
+	if delay > 0 && !background.Pause(ctx, delay) {
 		return nil, nil, ctx.Err()
 	}
 

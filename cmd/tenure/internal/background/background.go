@@ -5,23 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/retry"
+	"github.com/tenure-go/tenure/internal/background"
 )
 
 // Start runs work in a goroutine. stop cancels the context of work and waits until work has returned.
 func Start(ctx context.Context, work func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var working sync.WaitGroup
-	working.Go(func() { work(ctx) })
-	return func() {
-		cancel()
-		working.Wait()
-	}
+	return background.Start(ctx, work)
 }
 
 var errPanic = errors.New("an internal error, which is in the log")
@@ -41,5 +34,5 @@ func Contain(log *zap.Logger, work func() error) (err error) {
 
 // Pause sleeps for d or until ctx is canceled. It reports whether ctx is still active.
 func Pause(ctx context.Context, d time.Duration) bool {
-	return retry.Sleep(ctx, d) == nil && ctx.Err() == nil
+	return background.Pause(ctx, d)
 }

@@ -1,0 +1,27 @@
+// Package background runs goroutines that the caller can stop and wait for.
+package background
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// Start runs work in a goroutine. stop cancels the context of work and waits until work has returned. It can be
+// called more than once.
+func Start(ctx context.Context, work func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var working sync.WaitGroup
+	working.Go(func() { work(ctx) })
+	return func() {
+		cancel()
+		working.Wait()
+	}
+}
+
+// Pause sleeps for d or until ctx is canceled. It reports whether ctx is still active.
+func Pause(ctx context.Context, d time.Duration) bool {
+	return retry.Sleep(ctx, d) == nil && ctx.Err() == nil
+}
