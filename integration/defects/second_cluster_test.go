@@ -32,10 +32,10 @@ func secondClusters() []Defect {
 		}, Finder{"lease", "TestAuth_OutageWithoutStreamsExpiresToken"}},
 		{"A restored cluster's token is refused", []build.Edit{
 			edit(connect, "pin.go", `case *pb.AuthenticateResponse:`, `case nil:`),
-		}, Finder{"cmd/tenure", "TestRestore_IsFollowed"}},
+		}, Finder{"cmd/tenure/e2e", "TestRestore_IsFollowed"}},
 		{"A backup that runs beside the cluster counts as its successor", []build.Edit{
 			edit(connect, "successor.go", `latest = max(latest, rival.GetRevision())`, `_ = rival`),
-		}, Finder{"cmd/tenure", "TestRestore_BesideRunningClusterIsNotFollowed"}},
+		}, Finder{"cmd/tenure/e2e", "TestRestore_BesideRunningClusterIsNotFollowed"}},
 		{"A TTL that one etcd node has raised is trusted", []build.Edit{
 			edit("internal/etcd/leaserpc", "client.go", `err != nil || raised <= asked`, `true`),
 		}, Finder{"lease", "TestGrant_HoldsOnNodesWithShorterElectionTimeout"}},

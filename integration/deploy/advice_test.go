@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// The commands of etcdctl that tenure advises work. cmd/tenure tests its other advice, but has no etcdctl.
+// The commands of etcdctl that tenure advises work. cmd/tenure/e2e tests its other advice, but has no etcdctl.
 func TestAdvice_EtcdctlCommandsWork(t *testing.T) {
 	t.Parallel()
 

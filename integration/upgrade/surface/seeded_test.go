@@ -58,6 +58,7 @@ func TestSeeded_BreaksFlags(t *testing.T) {
 	tr := seededTree(t, "flags")
 
 	const commands = "cmd/tenure/internal/cli/consumercmd/"
+	const root = "cmd/tenure/internal/cli/rootcmd/"
 
 	// A flag is renamed in all commands that have it, and another in only one.
 	tr.replace(t, commands+"memberflags.go", `"grace", 0`, `"grace-period", 0`)
@@ -69,10 +70,10 @@ func TestSeeded_BreaksFlags(t *testing.T) {
 	tr.replace(t, commands+"peek.go", `Int64Var\(&f.window.Last,`, `Duration(`)
 
 	// A command is renamed. Its flags are not breaks of their own.
-	tr.replace(t, "cmd/tenure/demo.go", `(Use: +)"demo`, `$1"show`)
+	tr.replace(t, root+"demo.go", `(Use: +)"demo`, `$1"show`)
 
 	// These keep working: a renamed command with an alias, and a deprecated flag.
-	tr.replace(t, "cmd/tenure/version.go", `Use: +"version",`, `Use: "about", Aliases: []string{"version"},`)
+	tr.replace(t, root+"version.go", `Use: +"version",`, `Use: "about", Aliases: []string{"version"},`)
 	tr.replace(t, commands+"peek.go", `"wait for new events"\)`, `$0; _ = flags.MarkDeprecated("follow", "use tail")`)
 
 	requireBreaks(t, compareWithBaseline(t, readFlags, tr), map[string]excuses{

@@ -1,6 +1,6 @@
 // Package advice defines the next step that an error or a finding suggests: a text and a command.
 //
-// TestAdvice_CommandsWork in cmd/tenure runs every command, and fails for a call of [Run] that it has no case for.
+// TestAdvice_CommandsWork in cmd/tenure/e2e runs every command, and fails for a call of [Run] that it has no case for.
 package advice
 
 import (

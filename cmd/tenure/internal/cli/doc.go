@@ -1,4 +1,4 @@
 // Package cli has what the commands share: the global flags, the environment, the log, arguments and output. It defines
-// no command. Those are in consumercmd and operatorcmd, which do not import each other, and package main puts them
-// together. Tests that run a whole command line are in package main too.
+// no command. Those are in consumercmd and operatorcmd, which do not import each other, and rootcmd puts them
+// together. Tests that run a whole command line are in cmd/tenure/e2e.
 package cli

@@ -15,10 +15,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
+	"github.com/tenure-go/tenure/internal/background"
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
 

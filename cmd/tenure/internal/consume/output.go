@@ -13,9 +13,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filesync"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
+	"github.com/tenure-go/tenure/internal/background"
 )
 
 const (

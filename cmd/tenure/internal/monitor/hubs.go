@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/tokenhosts"
+	"github.com/tenure-go/tenure/internal/background"
 	"github.com/tenure-go/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"

@@ -17,11 +17,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/internal/background"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/groups/admin/edit"

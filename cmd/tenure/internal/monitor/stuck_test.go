@@ -10,10 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/job"
+	"github.com/tenure-go/tenure/internal/background"
 )
 
 // requireStuck checks the metric and the page.

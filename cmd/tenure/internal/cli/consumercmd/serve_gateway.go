@@ -19,12 +19,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/background"
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/textfile"
 	"github.com/tenure-go/tenure/internal/trim"

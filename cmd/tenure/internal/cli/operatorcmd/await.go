@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/background"
 )
 
 // This file is how a command waits until members have done what it has requested.

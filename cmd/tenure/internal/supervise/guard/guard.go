@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/internal/background"
 )
 
 // deadlineInterval is how often the supervisor sends the deadlines to the guard.

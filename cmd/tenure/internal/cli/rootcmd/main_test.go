@@ -1,0 +1,78 @@
+package rootcmd
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
+	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv("TENURE_TEST_AS_WAITER") != "" {
+		waitForSignals()
+	}
+
+	etcdtest.Main(m)
+}
+
+// waitForSignals runs a command that ignores the cancellation of its context.
+func waitForSignals() {
+	ctx, stop := untilSignal(context.Background())
+	defer stop()
+	fmt.Println("ready")
+	<-ctx.Done()
+	fmt.Println("ending")
+	select {}
+}
+
+func TestSignals_SecondExitsImmediately(t *testing.T) {
+	t.Parallel()
+	process := testkit.Command(os.Args[0])
+	process.Env = append(os.Environ(), "TENURE_TEST_AS_WAITER=1")
+	stdout, err := process.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, process.Start())
+	defer process.Process.Kill() //nolint:errcheck // It has ended, or has to.
+	lines := bufio.NewReader(stdout)
+	line, err := lines.ReadString('\n')
+	require.NoError(t, err)
+	require.Equal(t, "ready\n", line)
+
+	// timeout(1) also sends the signal twice, to the child and to its process group. We read the clock before the first,
+	// so that a pause of this test cannot make the exit look early.
+	first := time.Now()
+	require.NoError(t, process.Process.Signal(syscall.SIGTERM))
+	line, err = lines.ReadString('\n')
+	require.NoError(t, err)
+	require.Equal(t, "ending\n", line)
+	require.NoError(t, process.Process.Signal(syscall.SIGTERM))
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_ = process.Wait()
+	}()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			if time.Since(first) > duplicateWindow {
+				_ = process.Process.Signal(syscall.SIGTERM) // It may have ended.
+			}
+			continue
+		case <-ended:
+		}
+		break
+	}
+	require.Greater(t, time.Since(first), duplicateWindow, "a duplicate does not count as the second signal")
+	require.Equal(t, cli.ExitBySignal+int(syscall.SIGTERM), process.ProcessState.ExitCode())
+}
