@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -37,7 +38,7 @@ func TestGroup_SurvivesEnablingAuthentication(t *testing.T) {
 	held := c.held("b")
 	c.signal("b", syscall.SIGSTOP)
 	c.awaitReassigned("b", held)
-	sleep(t, 2*time.Second)
+	testkit.Sleep(t, 2*time.Second)
 	c.signal("b", syscall.SIGCONT)
 	c.awaitShared("a", "b", "c")
 	c.start("d")

@@ -268,7 +268,7 @@ func TestGroup_SurvivesLeaderIsolationDuringMoves(t *testing.T) {
 
 	// The leader is disconnected from its peers for twice the TTL. Members can still reach it.
 	etcd.Isolate(leader)
-	sleep(t, 2*ttl)
+	testkit.Sleep(t, 2*ttl)
 	etcd.Heal(leader)
 
 	// The rebalance completes.

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // chaosFor is the default duration of the faults. TENURE_CHAOS changes it.
@@ -100,7 +101,7 @@ func (w *testbed) injectFaults() {
 		}
 
 		// Most pauses are short, and some are longer than the TTL.
-		sleep(w.t, time.Duration(w.random.ExpFloat64()*float64(ttl)/2))
+		testkit.Sleep(w.t, time.Duration(w.random.ExpFloat64()*float64(ttl)/2))
 	}
 }
 

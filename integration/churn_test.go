@@ -18,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // liveRooms is how many rooms a [roomService] has at a time.
@@ -83,7 +84,7 @@ func TestChurn_LeavesNothingBehind(t *testing.T) {
 	s.replaceRooms()
 
 	member, err := balancer.New(s.etcd, chatRooms, s.list, s.host,
-		&balancer.Options{SourceInterval: 100 * time.Millisecond, LeaseTTL: lastingTTL, Logger: zap.NewNop()})
+		&balancer.Options{SourceInterval: 100 * time.Millisecond, LeaseTTL: harness.LastingTTL, Logger: zap.NewNop()})
 	require.NoError(t, err)
 
 	ctx, stop := context.WithCancel(t.Context())

@@ -5,16 +5,10 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 )
-
-// printedEvent is an event that a consumer printed.
-type printedEvent struct {
-	Partition      string `json:"partition"`
-	SequenceNumber int64  `json:"sequence_number"`
-	Body           string `json:"body"`
-}
 
 // logEntry is a log entry. Lines that are neither log entries nor events have only Line.
 type logEntry struct {
@@ -36,7 +30,7 @@ type logEntry struct {
 // consumerObserver receives what consumers print and log. It receives the lines of each output in order, but is called
 // concurrently for different outputs and consumers.
 type consumerObserver interface {
-	Printed(consumer string, event printedEvent)
+	Printed(consumer string, event tenurebin.Event)
 	Logged(consumer string, entry logEntry)
 	Exited(consumer string, status int)
 }
@@ -61,7 +55,7 @@ func startConsumer(
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	c, err := child.Start(name, cmd, child.Stream{From: stdout, Line: func(line []byte) {
-		var event printedEvent
+		var event tenurebin.Event
 		if err := json.Unmarshal(line, &event); err != nil {
 			observer.Logged(name, logEntry{Line: string(line)})
 			return

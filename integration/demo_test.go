@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
@@ -17,7 +18,7 @@ import (
 func TestDemo_StartsFleetAndStopsOnInterrupt(t *testing.T) {
 	t.Parallel()
 
-	binary := tenureBinary(t)
+	binary := tenurebin.Path(t)
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
 

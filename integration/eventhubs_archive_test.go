@@ -14,12 +14,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 func TestArchiveExample_JoinAndDeployRepeatNothing(t *testing.T) {
 	t.Parallel()
-	archive := binaryOf(t, buildArchive)
+	archive := build.Require(t, buildArchive)
 	s := newHubTest(t, hubsim.Options{Partitions: 2, AppendRate: 200})
 	first, second := t.TempDir(), t.TempDir()
 
@@ -31,23 +33,23 @@ func TestArchiveExample_JoinAndDeployRepeatNothing(t *testing.T) {
 	// Another joins and gets one of them. A deploy then stops the first, and the other partition follows.
 	successor := s.startExample(archive, second)
 	awaitFiles(t, second, "*.tmp")
-	old.terminate()
+	old.Terminate(t)
 	awaitFiles(t, second, "0_*.tmp")
 	awaitFiles(t, second, "1_*.tmp")
-	successor.terminate()
+	successor.Terminate(t)
 
 	// Each drain has completed its file, and each owner has continued where the previous one had stopped.
 	archived := readArchive(t, first, second)
 	require.Len(t, archived, 2)
 	for _, p := range archived {
-		require.Equal(t, numbersBelow(len(p.numbers)), p.numbers, "partition %s", p.id)
+		require.Equal(t, harness.NumbersBelow(len(p.numbers)), p.numbers, "partition %s", p.id)
 		awaitCheckpoint(t, s, p.id, slices.Max(p.numbers))
 	}
 }
 
 func TestArchiveExample_ContinuesInRecreatedHub(t *testing.T) {
 	t.Parallel()
-	archive := binaryOf(t, buildArchive)
+	archive := build.Require(t, buildArchive)
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	directory := t.TempDir()
 
@@ -60,17 +62,19 @@ func TestArchiveExample_ContinuesInRecreatedHub(t *testing.T) {
 	s.hub.Recreate(2)
 	s.hub.Append("0", 1)
 	awaitFiles(t, directory, "0_*.tmp")
-	process.terminate()
+	process.Terminate(t)
 
 	// It is recreated again while no process runs. The checkpoint, at event 0, does not apply to the new hub.
 	s.hub.Recreate(2)
 	s.hub.Append("0", 1)
 	process = s.startExample(archive, directory)
 	awaitFiles(t, directory, "0_*.tmp")
-	process.terminate()
+	process.Terminate(t)
 
 	// No file has replaced another.
-	want := []archivedPartition{{"0", numbersBelow(50)}, {"0", numbersBelow(1)}, {"0", numbersBelow(1)}}
+	want := []archivedPartition{
+		{"0", harness.NumbersBelow(50)}, {"0", harness.NumbersBelow(1)}, {"0", harness.NumbersBelow(1)},
+	}
 	require.Equal(t, want, readArchive(t, directory))
 }
 

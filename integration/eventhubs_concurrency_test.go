@@ -35,7 +35,7 @@ type keyTest struct {
 
 func newKeyTest(t *testing.T, partitions, events int) *keyTest {
 	t.Helper()
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	return &keyTest{
 		hubTest: newHubTest(t, hubsim.Options{Partitions: partitions, Events: events, BodySize: 100}),
 		failing: t.TempDir(), last: make(map[string]map[int64]int64),
@@ -172,7 +172,7 @@ func TestKeyOrder_HoldsUnderChaos(t *testing.T) {
 			// A process may still be exiting after an earlier signal. Signals then fail, which is harmless.
 			signals := []os.Signal{syscall.SIGKILL, syscall.SIGTERM, syscall.SIGSTOP, syscall.SIGCONT}
 			_ = processes[i].Signal(signals[random.IntN(len(signals))])
-			sleep(t, time.Duration(random.Int64N(int64(2*ttl))))
+			testkit.Sleep(t, time.Duration(random.Int64N(int64(2*ttl))))
 			k.mend(key)
 			_ = processes[i].Signal(syscall.SIGCONT)
 			select {

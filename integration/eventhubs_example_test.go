@@ -14,7 +14,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -26,7 +25,7 @@ import (
 
 // Two processes of the example program share a hub, and one continues where the other was stopped.
 func TestExampleProgram_SharesHubAndResumes(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 	program := filepath.Join(t.TempDir(), "example")
@@ -114,15 +113,8 @@ var (
 	buildShipper = sync.OnceValues(func() (string, error) { return build.Command("examples/shipper") })
 )
 
-// exampleProcess is a running program from the directory examples.
-type exampleProcess struct {
-	*child.Process
-
-	t *testing.T
-}
-
 // startExample starts a program in a directory, with the test's hub and etcd, and logs its standard error.
-func (s *hubTest) startExample(program, directory string, env ...string) exampleProcess {
+func (s *hubTest) startExample(program, directory string, env ...string) *child.Process {
 	s.t.Helper()
 	cmd := testkit.Command(program)
 	cmd.Dir = directory
@@ -136,33 +128,12 @@ func (s *hubTest) startExample(program, directory string, env ...string) example
 	process, err := child.Start(filepath.Base(program), cmd, logged)
 	require.NoError(s.t, err)
 	s.t.Cleanup(process.Kill)
-	return exampleProcess{Process: process, t: s.t}
-}
-
-// terminate stops the process as a deploy does, and requires a clean exit.
-func (p exampleProcess) terminate() {
-	p.t.Helper()
-	require.NoError(p.t, p.Signal(syscall.SIGTERM))
-	select {
-	case <-p.Exited():
-	case <-time.After(awaitTimeout):
-		p.t.Fatalf("%s did not stop within %v", p.Name(), awaitTimeout)
-	}
-	require.Zero(p.t, p.Wait(), "exit code of %s", p.Name())
-}
-
-// numbersBelow returns the sequence numbers of a partition's first n events.
-func numbersBelow(n int) []int64 {
-	numbers := make([]int64, n)
-	for i := range numbers {
-		numbers[i] = int64(i)
-	}
-	return numbers
+	return process
 }
 
 // The first diff in docs/go/replace-processor.md turns a program that compiles into the example program.
 func TestExampleProgram_MatchesMigrationDiff(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	read := func(path string) string {
 		t.Helper()

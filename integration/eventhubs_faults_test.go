@@ -26,6 +26,7 @@ import (
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
@@ -217,7 +218,7 @@ func TestEventHubs_StoresEarliestStartPosition(t *testing.T) {
 // A hub was deleted and recreated, and a checkpoint without a sequence number is past its end. The error names the
 // partition and the fix, and the fix works. Other partitions are still read.
 func TestEventHubs_ReportsRejectedStartOffset(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	require.NoError(t, openStore(t, s).SetCheckpoint(t.Context(), tenure.Checkpoint{
@@ -388,7 +389,7 @@ func TestEventHubs_UnreachableAtStartup(t *testing.T) {
 
 // The consumer group does not exist. The consumer exits with an error instead of retrying forever.
 func TestConsume_ExitsOnUnknownConsumerGroup(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Groups: []string{"billing"}})
 	consumer := s.startConsume("--group", "orders/biling")

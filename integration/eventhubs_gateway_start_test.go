@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
@@ -29,7 +30,8 @@ type startingGateway struct {
 
 func (s *hubTest) gatewayStartingAt(start string) *startingGateway {
 	s.t.Helper()
-	process := testkit.CommandContext(s.t.Context(), tenureBinary(s.t), "serve", "--endpoints", strings.Join(s.etcd, ","),
+	process := testkit.CommandContext(s.t.Context(), tenurebin.Path(s.t), "serve",
+		"--endpoints", strings.Join(s.etcd, ","),
 		"--ttl", "60s", "--start", start, "--", "sh", "-c", "echo $AZURE_STORAGE_CONNECTION_STRING; exec sleep 600")
 	process.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	process.Stderr = s.t.Output()
@@ -107,7 +109,7 @@ func TestStartLatest_AppliesOnlyToFirstPartitions(t *testing.T) {
 	c.stop()
 
 	// The group's list lacks the added partitions, but the commands must not take them for removed ones.
-	listed, err := testkit.CommandContext(t.Context(), tenureBinary(t), "partition", "list", s.group().String(),
+	listed, err := testkit.CommandContext(t.Context(), tenurebin.Path(t), "partition", "list", s.group().String(),
 		"--endpoints", strings.Join(s.etcd, ",")).CombinedOutput()
 	require.NoError(t, err, "%s", listed)
 	require.Regexp(t, `(?m)^4 .*unowned`, string(listed))

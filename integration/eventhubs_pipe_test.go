@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
@@ -24,7 +25,7 @@ import (
 // A slow program reads events from the pipe of tenure consume, which is then killed. The next consumer starts shortly
 // before the last event that the program handled, instead of at the first one.
 func TestConsume_CheckpointsSlowPipeReader(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 2000})
 	store, err := groupstest.New(etcdtest.NewClient(t, s.etcd), nil, nil)
@@ -76,7 +77,7 @@ type consumeProcess struct {
 
 func (s *hubTest) startConsume(arguments ...string) *consumeProcess {
 	s.t.Helper()
-	cmd := testkit.CommandContext(s.t.Context(), tenureBinary(s.t), append([]string{
+	cmd := testkit.CommandContext(s.t.Context(), tenurebin.Path(s.t), append([]string{
 		"consume", "--endpoints", strings.Join(s.etcd, ","), "--ttl", "2s", "--log-level", "warn",
 		"--group", s.hub.Hub() + "/$Default",
 	}, arguments...)...)
@@ -90,7 +91,7 @@ func (s *hubTest) startConsume(arguments ...string) *consumeProcess {
 	return p
 }
 
-func (p *consumeProcess) next() (event printedEvent, err error) {
+func (p *consumeProcess) next() (event tenurebin.Event, err error) {
 	p.t.Helper()
 	line, err := p.pipe.ReadBytes('\n')
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -97,7 +98,7 @@ func TestEventHubs_SkipsUndecodableEvents(t *testing.T) {
 }
 
 func TestConsume_SkipsUndecodableEvents(t *testing.T) {
-	skipIfShort(t) // It only drives other processes.
+	testkit.SkipIfShort(t) // It only drives other processes.
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	group := record.FoldGroup(s.group()).String()
@@ -127,7 +128,7 @@ func failAtFour(_ context.Context, event hubEvent) error {
 
 // While a member handles the partition, an operator finds a skipped event, prints it, and removes its record.
 func TestPeek_PrintsSkippedEvent(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	group := record.FoldGroup(s.group()).String()
@@ -147,9 +148,9 @@ func TestPeek_PrintsSkippedEvent(t *testing.T) {
 
 	// The operator reads it through another consumer group, and then removes its record.
 	peeked := run("peek", "--group", s.hub.Hub()+"/support", "--partition", "0", "--from", "sequence:4", "--count", "1")
-	var event printedEvent
+	var event tenurebin.Event
 	require.NoError(t, json.Unmarshal([]byte(peeked), &event))
-	require.Equal(t, printedEvent{Partition: "0", SequenceNumber: 4, Body: `{"partition":"0","n":4}`}, event)
+	require.Equal(t, tenurebin.Event{Partition: "0", SequenceNumber: 4, Body: `{"partition":"0","n":4}`}, event)
 
 	require.Contains(t, run("event", "forget", group, "0", "4"), `{"partition":"0","sequence_number":4,`)
 	require.NotContains(t, run("event", "list", group), errHandler.Error())
@@ -164,7 +165,7 @@ func TestPeek_PrintsSkippedEvent(t *testing.T) {
 
 // An operator ends a delay that a running consumer would otherwise wait for.
 func TestPartitionRetry_EndsDelayOfRunningConsumer(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	group := record.FoldGroup(s.group()).String()
@@ -193,7 +194,7 @@ func TestPartitionRetry_EndsDelayOfRunningConsumer(t *testing.T) {
 func (s *hubTest) command(arguments ...string) (string, error) {
 	s.t.Helper()
 	arguments = append(arguments, "--endpoints", strings.Join(s.etcd, ","))
-	binary := tenureBinary(s.t)
+	binary := tenurebin.Path(s.t)
 
 	ctx, cancel := context.WithTimeout(s.t.Context(), awaitTimeout)
 	defer cancel()
@@ -207,7 +208,7 @@ func (s *hubTest) command(arguments ...string) (string, error) {
 // An event always fails and blocks its partition or key. "tenure event skip" skips it while the consumer runs. Only
 // that event is missing, even if later ones were already handled.
 func TestEventSkip_UnblocksRunningConsumer(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
 		t.Run(strconv.Itoa(concurrency), func(t *testing.T) {

@@ -19,13 +19,14 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 var buildProcessor = sync.OnceValues(func() (string, error) { return build.Command("examples/processor") })
 
 // SIGTERM finds each reader in the middle of a batch, because the hub never lets up.
 func TestProcessorExample_RestartRepeatsNothing(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	program, err := buildProcessor()
 	require.NoError(t, err)
@@ -42,7 +43,7 @@ func TestProcessorExample_RestartRepeatsNothing(t *testing.T) {
 
 // If the Processor gave the partition up at SIGTERM, another process could open it, and repeat the current batch.
 func TestProcessorExample_KeepsPartitionUntilLastCheckpoint(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	program, err := buildProcessor()
 	require.NoError(t, err)
@@ -90,7 +91,7 @@ func TestProcessorExample_KeepsPartitionUntilLastCheckpoint(t *testing.T) {
 
 // These are the steps of docs/go/processor.md.
 func TestProcessorExample_SurvivesJoinAndCrash(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	program, err := buildProcessor()
 	require.NoError(t, err)
@@ -117,6 +118,6 @@ func TestProcessorExample_SurvivesJoinAndCrash(t *testing.T) {
 
 		slices.Sort(numbers)
 		numbers = slices.Compact(numbers)
-		require.Equal(t, numbersBelow(len(numbers)), numbers, "partition %s", partition)
+		require.Equal(t, harness.NumbersBelow(len(numbers)), numbers, "partition %s", partition)
 	}
 }

@@ -16,12 +16,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 func TestShipperExample_JoinAndDeployRepeatNothing(t *testing.T) {
 	t.Parallel()
-	shipper := binaryOf(t, buildShipper)
+	shipper := build.Require(t, buildShipper)
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 
 	// The destination rejects some requests, and is slow with others, so each drain finds unacknowledged events.
@@ -39,22 +41,22 @@ func TestShipperExample_JoinAndDeployRepeatNothing(t *testing.T) {
 	s.awaitShares(map[string]int{"first": 4})
 	second := s.startExample(shipper, t.TempDir(), "DESTINATION_URL="+url+"/second")
 	s.awaitShares(map[string]int{"first": 2, "second": 2})
-	first.terminate()
+	first.Terminate(t)
 	s.awaitShares(map[string]int{"second": 4})
 	s.awaitAll()
-	second.terminate()
+	second.Terminate(t)
 
 	// The destination has each event up to the checkpoint once.
 	for _, partition := range []string{"0", "1", "2", "3"} {
 		shipped := s.shipped(partition)
-		require.Equal(t, numbersBelow(len(shipped)), shipped, "partition %s", partition)
+		require.Equal(t, harness.NumbersBelow(len(shipped)), shipped, "partition %s", partition)
 		awaitCheckpoint(t, s, partition, slices.Max(shipped))
 	}
 }
 
 func TestShipperExample_CrashLosesNoUnansweredEvent(t *testing.T) {
 	t.Parallel()
-	shipper := binaryOf(t, buildShipper)
+	shipper := build.Require(t, buildShipper)
 	const events = 3000
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	s.hub.Append("0", events)
@@ -89,15 +91,15 @@ func TestShipperExample_CrashLosesNoUnansweredEvent(t *testing.T) {
 	// The process is killed. Checkpoints do not move back, so none has ever passed the withheld events.
 	first.Kill()
 	require.Equal(t, withheld-1, s.checkpoint().Position.SequenceNumber())
-	require.Equal(t, numbersBelow(int(withheld)), s.shipped("0")[:withheld])
+	require.Equal(t, harness.NumbersBelow(int(withheld)), s.shipped("0")[:withheld])
 	require.NotContains(t, s.shipped("0"), withheld)
 
 	// Its successor ships them, and all events after them.
 	s.reset()
 	second := s.startExample(shipper, t.TempDir(), owner, "DESTINATION_URL="+url+"/second")
 	s.await("the rest is shipped", func() bool { return int64(len(s.handled["0"])) >= events-withheld })
-	second.terminate()
-	require.Equal(t, numbersBelow(events)[withheld:], s.shipped("0"))
+	second.Terminate(t)
+	require.Equal(t, harness.NumbersBelow(events)[withheld:], s.shipped("0"))
 	require.Empty(t, s.shipped("1"))
 }
 

@@ -22,6 +22,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
@@ -399,7 +400,7 @@ func (w *testbed) noteLeaderResumed() {
 // awaitSecondWave waits until no leader that has resumed can revoke a lease any more.
 func (w *testbed) awaitSecondWave() {
 	for _, span := range w.leaderResumed {
-		sleep(w.t, span.To-member.Now())
+		testkit.Sleep(w.t, span.To-member.Now())
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
@@ -21,7 +23,7 @@ const (
 	ttl = 2 * time.Second
 
 	// awaitTimeout is the default timeout of a wait.
-	awaitTimeout = 90 * time.Second
+	awaitTimeout = child.Timeout
 
 	// logTail is the number of log entries per consumer that a failed test prints.
 	logTail = 40
@@ -64,7 +66,7 @@ type printed struct {
 // newFleet returns a fleet without consumers. If there are no endpoints, flags must name the etcd.
 func newFleet(t *testing.T, stream stream, endpoints []string, flags ...string) *testFleet {
 	t.Helper()
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	common := []string{"--log-level", "debug", "--ttl", ttl.String(), "--checkpoint-interval", "1s"}
 	f := &testFleet{
 		t: t, stream: stream, flags: slices.Concat(common, stream.flags(), flags),
@@ -128,7 +130,7 @@ func (f *testFleet) names() []string {
 func (f *testFleet) start(names ...string) {
 	f.t.Helper()
 	for _, name := range names {
-		c, err := startConsumer(name, tenureBinary(f.t), f.stream.connectionString(), f.flags, f)
+		c, err := startConsumer(name, tenurebin.Path(f.t), f.stream.connectionString(), f.flags, f)
 		require.NoError(f.t, err)
 		f.consumers[name] = c
 	}
@@ -160,7 +162,7 @@ func (f *testFleet) leave(names ...string) {
 }
 
 // Printed implements [consumerObserver].
-func (f *testFleet) Printed(consumer string, event printedEvent) {
+func (f *testFleet) Printed(consumer string, event tenurebin.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p := event.Partition
@@ -365,15 +367,4 @@ func (f *testFleet) loggedLocked(consumer, message string) []logEntry {
 		}
 	}
 	return found
-}
-
-// sleep waits for d while a fault is active.
-func sleep(t *testing.T, fault time.Duration) {
-	t.Helper()
-	timer := time.NewTimer(fault)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-t.Context().Done():
-	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/lease"
@@ -189,7 +190,7 @@ func (w *exclusiveWork) run(owned context.Context, name, ownerID string) {
 
 	select {
 	case <-owned.Done():
-		sleep(w.t, holdoverTTL/100)
+		testkit.Sleep(w.t, holdoverTTL/100)
 	case <-w.over:
 	}
 

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
@@ -25,25 +25,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	// azeventhubs/v2 v2.0.2 does not stop the token renewal of a client's management link when the client is closed.
-	status := etcdtest.Run(m, goleak.IgnoreTopFunction("github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/"+
-		"internal.(*Namespace).startNegotiateClaimRenewer.func3"))
-	os.Exit(status)
-}
-
-// skipIfShort skips a test whose subject runs in other processes. What remains with -short runs in this process, where
-// the race detector can watch it.
-func skipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
-}
-
-// tenureBinary returns the path of the tenure command, built from this tree.
-func tenureBinary(t *testing.T) string {
-	t.Helper()
-	return tenurebin.Path(t)
+	os.Exit(etcdtest.Run(m, goleak.IgnoreTopFunction(hubsim.LeakedBySDK)))
 }
 
 // memberBinary returns the path of a program that runs members of a group and etcd nodes. By default that is the test
@@ -51,13 +33,13 @@ func tenureBinary(t *testing.T) string {
 // meaningful.
 func memberBinary(t *testing.T) string {
 	t.Helper()
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	if !testkit.Integration {
 		path, err := os.Executable()
 		require.NoError(t, err)
 		return path
 	}
-	return binaryOf(t, buildMember)
+	return build.Require(t, buildMember)
 }
 
 var buildMember = sync.OnceValues(func() (string, error) {
@@ -67,11 +49,3 @@ var buildMember = sync.OnceValues(func() (string, error) {
 	}
 	return build.Command("integration/internal/member/testprocess", edits...)
 })
-
-func binaryOf(t *testing.T, build func() (string, error)) string {
-	t.Helper()
-	skipIfShort(t)
-	path, err := build()
-	require.NoError(t, err)
-	return path
-}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
@@ -23,7 +24,7 @@ func TestConsume_SurvivesEtcdOutage(t *testing.T) {
 
 	// The only etcd node is down for 30 s, so all consumers lose trust in their leases.
 	etcd.Node(0).Stop()
-	sleep(t, 30*time.Second)
+	testkit.Sleep(t, 30*time.Second)
 	etcd.Node(0).Restart()
 
 	// The same processes continue, and the checkpoints have survived the restart.
@@ -46,7 +47,7 @@ func TestConsume_SurvivesPausedEtcdLeader(t *testing.T) {
 	require.NotEqual(t, leader, etcd.Leader())
 
 	// The former leader resumes after three times the TTL, with an outdated view of the leases.
-	sleep(t, 3*ttl)
+	testkit.Sleep(t, 3*ttl)
 	etcd.Resume(leader)
 
 	// The same processes continue, and the checkpoints have survived the election.

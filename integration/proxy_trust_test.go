@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/lease"
@@ -53,11 +54,11 @@ func TestProxy_LateRenewalResponse(t *testing.T) {
 
 	// The keeper renews after a third of the TTL. etcd gets that renewal, but the network holds the response.
 	renewals.CutToClient()
-	sleep(t, ttl*2/5)
+	testkit.Sleep(t, ttl*2/5)
 
 	// Later renewals do not reach etcd.
 	renewals.CutToServer()
-	sleep(t, ttl*2/5)
+	testkit.Sleep(t, ttl*2/5)
 
 	// The old response reaches the proxy, and promises a full TTL.
 	renewals.HealToClient()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
@@ -74,7 +75,7 @@ func TestReadmeCommands(t *testing.T) {
 // all of their packages.
 func importLibraries(t *testing.T, script string) {
 	t.Helper()
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 
 	root, err := filepath.Abs("..")
 	require.NoError(t, err)
@@ -96,7 +97,7 @@ func importLibraries(t *testing.T, script string) {
 func runShell(t *testing.T, script string, texts []string) {
 	t.Helper()
 	folder, dev := t.TempDir(), testkit.DevDir(t)
-	require.NoError(t, os.Symlink(tenureBinary(t), filepath.Join(folder, "tenure")))
+	require.NoError(t, os.Symlink(tenurebin.Path(t), filepath.Join(folder, "tenure")))
 	env := append(os.Environ(), "PATH="+folder+":"+os.Getenv("PATH"), "TENURE_DEV_DIR="+dev)
 	if before, after, found := strings.Cut(script, "tenure dev &"); found { // The developer may have an etcd on port 2379.
 		address := etcdtest.FreeAddress(t)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/runbook"
 )
@@ -21,7 +22,7 @@ import (
 // etcd and a member are lost. The other members continue from the snapshot's checkpoints. Events are repeated, but none
 // is lost, and handlers do not overlap.
 func TestGroup_SurvivesEtcdRestore(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 
 	// Each start raises the Raft term. The restored etcd starts with a low one again.
@@ -39,7 +40,7 @@ func TestGroup_SurvivesEtcdRestore(t *testing.T) {
 	procedure.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 	c.start("b")
 	c.awaitShared("a", "b", "c")
-	sleep(t, 3*time.Second)
+	testkit.Sleep(t, 3*time.Second)
 
 	etcd.Kill(0)
 	c.signal("c", syscall.SIGKILL)
@@ -73,7 +74,7 @@ func TestGroup_SurvivesEtcdRestore(t *testing.T) {
 		return held
 	}
 	renewed := leases()
-	sleep(t, 2*ttl)
+	testkit.Sleep(t, 2*ttl)
 	require.Equal(t, renewed, leases(), "leases of the restored etcd are renewed")
 
 	// The group still balances.
@@ -93,7 +94,7 @@ func TestGroup_SurvivesEtcdRestore(t *testing.T) {
 
 // The snapshot is taken during another node's alarm, and restored twice.
 func TestRestore_DisarmsAlarmsAndReusesNoRevision(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
 	procedure := runbook.Read(t, "etcd-lost.md")
@@ -126,7 +127,7 @@ func TestRestore_DisarmsAlarmsAndReusesNoRevision(t *testing.T) {
 
 // A gRPC proxy lists no nodes, and its own responses have no cluster ID. Commands must still find the restored etcd.
 func TestRestore_IsFollowedBehindProxy(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1, etcdtest.Defaults)
@@ -151,7 +152,7 @@ func TestRestore_IsFollowedBehindProxy(t *testing.T) {
 
 // A snapshot contains etcd's users, so the runbook must tell the operator to delete one again.
 func TestRestore_BringsDeletedUserBack(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)

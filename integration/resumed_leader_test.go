@@ -54,9 +54,9 @@ func pauseLeader(t *testing.T, etcd *etcdtest.Processes) (early int) {
 		renewing.Go(func() { ended[i] = endsEarly(ctx, client, granted.ID) })
 	}
 	etcd.Pause(leader)
-	sleep(t, 2*ttl)
+	testkit.Sleep(t, 2*ttl)
 	etcd.Resume(leader)
-	sleep(t, ttl)
+	testkit.Sleep(t, ttl)
 	cancel()
 	renewing.Wait()
 	for _, one := range ended {

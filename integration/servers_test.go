@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/storetest"
 )
@@ -47,7 +48,7 @@ func TestOtherEtcdVersions(t *testing.T) {
 // etcdBinary builds the etcd server in a subdirectory of servers.
 func etcdBinary(t *testing.T, version string) string {
 	t.Helper()
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	binary, err := build.Program(version, "integration/servers/"+version, ".")
 	require.NoError(t, err)
 	return binary

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer"
@@ -126,7 +127,7 @@ func (s *skewTest) consume() (stop func()) {
 }
 
 // handler returns a handler that limits a consumer to skewedCapacity.
-func (s *skewTest) handler() consumer.Handler[hubEvent] {
+func (s *skewTest) handler() consumer.Handler[*azeventhubs.ReceivedEventData] {
 	var mu sync.Mutex
 	var until time.Time // when the consumer has handled the events that it has
 	return consumer.Batch(20, 0, func(_ context.Context, events []eventhubs.Event) error {

@@ -22,11 +22,12 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/child"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 // These are the steps of docs/go/balancer.md.
 func TestTenantsExample_FollowsReplicasAndList(t *testing.T) {
-	skipIfShort(t)
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := newTenantsService(t)
 
@@ -40,11 +41,11 @@ func TestTenantsExample_FollowsReplicasAndList(t *testing.T) {
 	// A second replica takes two tenants, and gets the others when the first is stopped. No page is synced twice.
 	second := s.start("second")
 	s.awaitSyncing(second, 2)
-	first.terminate()
+	first.Terminate(t)
 	s.awaitSyncing(second, 1)
 	for _, tenant := range []string{"acme", "globex", "initech", "umbrella"} {
 		pages := s.pages(tenant)
-		require.Equal(t, numbersBelow(len(pages)), pages, tenant)
+		require.Equal(t, harness.NumbersBelow(len(pages)), pages, tenant)
 	}
 
 	// One tenant replaces another, and the replica is told so.
@@ -59,9 +60,9 @@ func TestTenantsExample_FollowsReplicasAndList(t *testing.T) {
 		third.printed.Await(t, tenant+" page", 1, awaitTimeout)
 
 		pages := slices.Compact(s.pages(tenant))
-		require.Equal(t, numbersBelow(len(pages)), pages, tenant)
+		require.Equal(t, harness.NumbersBelow(len(pages)), pages, tenant)
 	}
-	third.terminate()
+	third.Terminate(t)
 	require.NotContains(t, third.printed.String(), "umbrella")
 }
 
@@ -75,8 +76,9 @@ type tenantsService struct {
 }
 
 type tenantsReplica struct {
-	exampleProcess
+	*child.Process
 
+	t       *testing.T
 	probes  string // the address
 	printed *testkit.Output
 }
@@ -99,7 +101,7 @@ func (s *tenantsService) list(tenants ...string) {
 
 func (s *tenantsService) start(name string) *tenantsReplica {
 	s.t.Helper()
-	r := &tenantsReplica{probes: etcdtest.FreeAddress(s.t), printed: new(testkit.Output)}
+	r := &tenantsReplica{t: s.t, probes: etcdtest.FreeAddress(s.t), printed: new(testkit.Output)}
 
 	cmd := testkit.Command(s.program)
 	cmd.Dir = s.directory
@@ -112,7 +114,7 @@ func (s *tenantsService) start(name string) *tenantsReplica {
 	require.NoError(s.t, err)
 	s.t.Cleanup(process.Kill)
 
-	r.exampleProcess = exampleProcess{Process: process, t: s.t}
+	r.Process = process
 	s.replicas = append(s.replicas, r)
 
 	return r

@@ -24,6 +24,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/groupstest"
@@ -371,7 +372,7 @@ func (w *testbed) checkIdle() (found checker.Violations) {
 		})
 	}
 	w.calls.await(checker.Unclaimed, func() bool { return len(w.calls.shares()) == 0 })
-	sleep(w.t, 5*time.Second) // The last marks are stored within the default CheckpointInterval.
+	testkit.Sleep(w.t, 5*time.Second) // The last marks are stored within the default CheckpointInterval.
 	// A member may publish the state of a handler half a minute late. Wait only for such changes.
 	isFailure := func(c checker.Change) bool { return c.Kind == checker.Failure }
 	for deadline := member.Now() + awaitTimeout; ; {
@@ -398,10 +399,10 @@ func (w *testbed) changesWhileIdle() []checker.Change {
 	before := revision()
 	for last := int64(0); last != before; {
 		last = before
-		sleep(w.t, ttl/2)
+		testkit.Sleep(w.t, ttl/2)
 		before = revision()
 	}
-	sleep(w.t, 2*ttl)
+	testkit.Sleep(w.t, 2*ttl)
 	ctx, cancel := context.WithTimeout(w.t.Context(), awaitTimeout)
 	defer cancel()
 	require.NoError(w.t, w.processGroup.etcd.Await(ctx, revision()))

@@ -41,11 +41,7 @@ import (
 const awaitTimeout = 4 * time.Minute
 
 func TestMain(m *testing.M) {
-	// azeventhubs/v2 v2.0.2 does not stop the token renewal of a client's management link when the client is closed.
-	const renewal = "github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/internal." +
-		"(*Namespace).startNegotiateClaimRenewer.func3"
-
-	os.Exit(etcdtest.Run(m, goleak.IgnoreAnyFunction(renewal)))
+	os.Exit(etcdtest.Run(m, goleak.IgnoreAnyFunction(hubsim.LeakedBySDK)))
 }
 
 // fixture is a simulated hub behind TLS. It records the events that its consumers handle.

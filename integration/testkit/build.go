@@ -16,6 +16,15 @@ func SkipUnlessIntegration(tb testing.TB) {
 	}
 }
 
+// SkipIfShort skips a test whose subject runs in other processes. What remains with -short runs in this process, where
+// the race detector can watch it.
+func SkipIfShort(tb testing.TB) {
+	tb.Helper()
+	if testing.Short() {
+		tb.Skip("starts processes")
+	}
+}
+
 // SkipUnderRace skips a test whose time limits an embedded etcd cannot meet under the race detector.
 func SkipUnderRace(tb testing.TB) {
 	tb.Helper()

@@ -167,6 +167,17 @@ func stalled() (total time.Duration) {
 	return total
 }
 
+// Sleep waits while a fault is active, or until the test ends.
+func Sleep(t *testing.T, fault time.Duration) {
+	t.Helper()
+	timer := time.NewTimer(fault)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-t.Context().Done():
+	}
+}
+
 // Clock returns a clock for lease.Options that follows Go's monotonic clock. In a synctest bubble, that is virtual
 // time.
 func Clock() func() time.Duration {

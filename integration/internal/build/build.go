@@ -18,8 +18,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 
 	"github.com/gofrs/flock"
+	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/testkit"
 )
@@ -57,6 +59,16 @@ func Command(command string, edits ...Edit) (string, error) {
 		defer os.RemoveAll(dir) //nolint:errcheck // The system deletes old temporary files.
 		return run(dir, edits, "build", "-o", binary, module+command)
 	})
+}
+
+// Require returns the path of the binary that build makes, and fails the test if it cannot. With -short it skips the
+// test.
+func Require(tb testing.TB, build func() (string, error)) string {
+	tb.Helper()
+	testkit.SkipIfShort(tb)
+	binary, err := build()
+	require.NoError(tb, err)
+	return binary
 }
 
 // InBin calls build under a file lock to create bin/name, and returns that path.

@@ -30,3 +30,10 @@ func Path(tb testing.TB) string {
 	require.NoError(tb, err)
 	return path
 }
+
+// Event is an event that the command printed.
+type Event struct {
+	Partition      string `json:"partition"`
+	SequenceNumber int64  `json:"sequence_number"`
+	Body           string `json:"body"`
+}

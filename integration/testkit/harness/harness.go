@@ -24,6 +24,10 @@ import (
 // Timeout bounds each wait in a test. It is much longer than any wait should take.
 const Timeout = 60 * time.Second
 
+// LastingTTL outlasts a stall of a busy machine. A consumer that loses its lease rightly repeats the events after its
+// checkpoint, which would fail a test that expects each event once.
+const LastingTTL = time.Minute
+
 // Context returns a context that is canceled after [Timeout] or when the test ends.
 func Context(t *testing.T) context.Context {
 	t.Helper()
@@ -45,6 +49,15 @@ func Partitions(n int) []string {
 		ids[i] = strconv.Itoa(i)
 	}
 	return ids
+}
+
+// NumbersBelow returns the sequence numbers of a partition's first n events.
+func NumbersBelow(n int) []int64 {
+	numbers := make([]int64, n)
+	for i := range numbers {
+		numbers[i] = int64(i)
+	}
+	return numbers
 }
 
 // Claims returns claims of an owner for partitions.
