@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"fmt"
 	"os"
 	"sync"
 	"testing"
@@ -18,13 +17,6 @@ import (
 
 func TestMain(m *testing.M) {
 	member.Run() // if a test started this process as a member
-	if failing := os.Getenv(keysEnv); failing != "" {
-		if err := runKeyConsumer(failing); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
 	os.Exit(etcdtest.Run(m, goleak.IgnoreTopFunction(hubsim.LeakedBySDK)))
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The tests with processes are in integration/eventhubs_shipper_test.go.
+// The tests with processes are in integration/eventhubs/shipper_test.go.
 
 func TestDeliver_DropsEventsOfLostPartition(t *testing.T) {
 	// A batch has events of two partitions.

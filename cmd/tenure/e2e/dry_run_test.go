@@ -15,7 +15,7 @@ import (
 )
 
 // No command with --dry-run writes to etcd or a container, grants a lease, or creates the folder of --dev. For links to
-// Event Hubs, see TestForce_RequiredToStealLinks in package integration.
+// Event Hubs, see TestForce_RequiredToStealLinks in integration/eventhubs.
 func TestCommands_DryRunHasNoEffect(t *testing.T) {
 	t.Parallel()
 	s := see(t)

@@ -1,6 +1,6 @@
 //go:build integration
 
-package integration_test
+package eventhubs_test
 
 import (
 	"bufio"
@@ -137,7 +137,7 @@ func TestExampleProgram_MatchesMigrationDiff(t *testing.T) {
 	t.Parallel()
 	read := func(path string) string {
 		t.Helper()
-		text, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(path)))
+		text, err := os.ReadFile(filepath.Join("..", "..", filepath.FromSlash(path)))
 		require.NoError(t, err)
 		return string(text)
 	}

@@ -1,4 +1,6 @@
-package integration_test
+//go:build integration
+
+package eventhubs_test
 
 import (
 	"context"
@@ -10,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -24,6 +27,9 @@ import (
 const (
 	keysEnv = "TENURE_TEST_KEYS" // a folder with a file for each key that fails now
 	allKeys = 200
+
+	// ttl is the key consumer's. It is short, so that a pause lets the lease expire.
+	ttl = 2 * time.Second
 )
 
 func keyOf(event int64) string { return strconv.FormatInt(event*7919%allKeys, 10) }

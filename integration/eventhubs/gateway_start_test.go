@@ -1,6 +1,6 @@
 //go:build integration
 
-package integration_test
+package eventhubs_test
 
 import (
 	"bufio"

@@ -1,0 +1,30 @@
+//go:build integration
+
+// Package eventhubs_test runs consumers, the command and the example programs on the simulated hub and a real etcd.
+package eventhubs_test
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/testkit/child"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+)
+
+// awaitTimeout is the default timeout of a wait.
+const awaitTimeout = child.Timeout
+
+func TestMain(m *testing.M) {
+	if failing := os.Getenv(keysEnv); failing != "" {
+		if err := runKeyConsumer(failing); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
+	os.Exit(etcdtest.Run(m, goleak.IgnoreTopFunction(hubsim.LeakedBySDK)))
+}
