@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/network"
-	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 )
 
 // Confirming a claim writes nothing, but must still be linearizable. An isolated etcd node would otherwise confirm

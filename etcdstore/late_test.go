@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/network"
-	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 )
 
 // A store resends a request that gets no response, so the first copy may reach etcd long after its call has returned.

@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 	"github.com/tenure-go/tenure/integration/testkit/network"
-	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 )
 
 // If the response to a claim is lost, the store resends the request and recognizes its own records. Otherwise it would

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 	"github.com/tenure-go/tenure/internal/timelimit"
-	"github.com/tenure-go/tenure/internal/txn"
 )
 
 // A release deletes the ownership record, on the condition that it is still the claim's. A late copy of the request

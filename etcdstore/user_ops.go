@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 )
 
 // userOps are a caller's operations, which are applied together with a checkpoint.

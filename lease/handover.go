@@ -12,8 +12,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 	"github.com/tenure-go/tenure/internal/etcd/leaserpc"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 

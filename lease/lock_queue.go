@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 	"github.com/tenure-go/tenure/internal/etcd/leaserpc"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 

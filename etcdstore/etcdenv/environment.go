@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/trim"
 	"github.com/tenure-go/tenure/internal/validate"

@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/record"
 )

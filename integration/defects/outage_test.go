@@ -8,7 +8,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 func outages() []Defect {
 	return []Defect{
 		{"A late renewal is copied only once", []build.Edit{
-			edit("internal/etcdrpc", "hedge.go", `for range hedgeCopies {`, `for range 1 {`),
+			edit("internal/etcd/etcdrpc", "hedge.go", `for range hedgeCopies {`, `for range 1 {`),
 		}, Finder{"lease", "TestHedge_KeepsTrustWhileNodesHang"}},
 		{"Each read of a slow cluster is copied", []build.Edit{
 			edit("internal/etcd/leaserpc", "hedge.go", `copyFactor*expected`, `0*expected`),
@@ -26,7 +26,7 @@ func outages() []Defect {
 			edit("internal/groups", "planner.go", `maxReturnWaits = 2`, `maxReturnWaits = 1000`),
 		}, Finder{"internal/groups", "TestPlanner_IsElectedDespiteShortLeases"}},
 		{"A proxy's response counts as etcd's", []build.Edit{
-			edit("internal/etcdrpc", "errors.go", `if isFromPath(err) {`, `if false {`),
-		}, Finder{"internal/etcdrpc", "TestClassify"}},
+			edit("internal/etcd/etcdrpc", "errors.go", `if isFromPath(err) {`, `if false {`),
+		}, Finder{"internal/etcd/etcdrpc", "TestClassify"}},
 	}
 }

@@ -6,7 +6,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // secondClusters returns the defects that let a process use the wrong etcd cluster, or keep it from the right one.
 func secondClusters() []Defect {
-	const connect = "internal/connect"
+	const connect = "internal/etcd/connect"
 
 	return []Defect{
 		{"A start takes the first cluster that responds", []build.Edit{
@@ -22,13 +22,13 @@ func secondClusters() []Defect {
 			edit(connect, "pin.go", `_ = c.conn.Close()`, `_ = c.conn`),
 		}, Finder{connect, "TestPin_RefusesResponsesOfAnotherCluster"}},
 		{"A process that waits for its cluster authenticates for each connection", []build.Edit{
-			edit("internal/etcdrpc", "auth.go", ` && !isOtherCluster(err)`, ``),
+			edit("internal/etcd/etcdrpc", "auth.go", ` && !isOtherCluster(err)`, ``),
 		}, Finder{connect, "TestPin_KeepsTokenWhileItRefuses"}},
 		{"A token is kept although the restored cluster never judges it", []build.Edit{
 			edit(connect, "monitor.go", `if m.conn.settings.User == "" {`, `if true {`),
 		}, Finder{connect, "TestPin_FollowsSuccessorThatHoldsRequestsWithOldToken"}},
 		{"A token outlasts an outage that has broken no gRPC stream", []build.Edit{
-			edit("internal/etcdrpc", "auth.go", `state == connectivity.TransientFailure`, `false`),
+			edit("internal/etcd/etcdrpc", "auth.go", `state == connectivity.TransientFailure`, `false`),
 		}, Finder{"lease", "TestAuth_OutageWithoutStreamsExpiresToken"}},
 		{"A restored cluster's token is refused", []build.Edit{
 			edit(connect, "pin.go", `case *pb.AuthenticateResponse:`, `case nil:`),

@@ -6,7 +6,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // sickNodes returns the defects that show when one etcd node holds or rejects requests, while the others have a quorum.
 func sickNodes() []Defect {
-	const etcdrpc = "internal/etcdrpc"
+	const etcdrpc = "internal/etcd/etcdrpc"
 	return []Defect{
 		{"A rejected request is not repeated", []build.Edit{
 			edit(etcdrpc, "hedge.go", `maxRepeats = 2`, `maxRepeats = 0`),

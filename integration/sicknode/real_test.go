@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/lease"
 )

@@ -11,9 +11,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 	"github.com/tenure-go/tenure/internal/groups/paged"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/txn"
 )
 
 // DeleteDeparted deletes the checkpoints of partitions that have left the group as of a snapshot. It spares and returns

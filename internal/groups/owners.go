@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcd/session"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/session"
 )
 
 // Owner is the owner of a partition. The zero value means that there is none.

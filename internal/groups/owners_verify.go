@@ -11,8 +11,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 	"github.com/tenure-go/tenure/internal/retry"
-	"github.com/tenure-go/tenure/internal/txn"
 )
 
 // A watch can stall without an error, for example after etcd was restored to a lower revision. Members detect that with

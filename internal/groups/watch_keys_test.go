@@ -9,7 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
-	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/etcd/session"
 )
 
 // The watches of a client share a watch stream. etcd checks the token with which that was opened, and rejects new

@@ -10,9 +10,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/internal/etcd/session"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/session"
-	"github.com/tenure-go/tenure/internal/txn"
 )
 
 // settledAfter is how long a group must have run on the new etcd until a returning process no longer pauses it.

@@ -16,9 +16,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/etcd/session"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 	"github.com/tenure-go/tenure/internal/groups/admin"
-	"github.com/tenure-go/tenure/internal/session"
-	"github.com/tenure-go/tenure/internal/txn"
 )
 
 // This file tests commands in groups of which they read only a part, or which they change in several transactions.

@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli/rootcmd"
 	"github.com/tenure-go/tenure/integration/testkit"
-	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 )
 
 // commandLine returns a command's name, and a value for each of its arguments.

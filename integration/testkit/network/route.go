@@ -23,7 +23,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
-	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/etcd/txn"
 )
 
 // Route is a network between a client and etcd. The client's first connection goes through a proxy, which can hold

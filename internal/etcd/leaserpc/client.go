@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 )
 
 // Client sends the requests of one keeper, and classifies their errors. For leases it uses the connection of etcd's

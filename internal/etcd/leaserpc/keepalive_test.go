@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 )
 
 // Without a proxy, renewals reuse one keepalive stream, and cost etcd one message each.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
-	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/etcd/session"
 )
 
 // A command gives up on a request after some time. Its --watch must still outlast a longer outage.

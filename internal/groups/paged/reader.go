@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/etcd/session"
 )
 
 // Reader keeps a copy of one set's records. A read transfers only those that have changed since the previous one. Only

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 )
 
 // ReadLimit is the timeout of a command's request to etcd, including all retries.

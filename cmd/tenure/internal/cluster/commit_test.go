@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
-	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 )
 
 // readOnlyMonitor checks a small etcd as a user that may only read.

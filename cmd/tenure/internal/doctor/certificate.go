@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 )
 
 // certificate reports when this command's client certificate expires. The fleets may have other ones.

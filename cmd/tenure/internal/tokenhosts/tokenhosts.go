@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 )
 
 // Variable is the environment variable that lists the hosts outside Azure's domains.

@@ -10,8 +10,8 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/connect"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 )
 
 // openThroughProxies connects to a cluster of three nodes, which the client can reach only through a proxy for each.

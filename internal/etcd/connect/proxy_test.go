@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
-	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/etcd/connect"
 )
 
 func TestOpen_WaitsWhileProxyResponds(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/tenure-go/tenure/internal/background"
-	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 )
 
 // redialDelay is how long after a refusal new connections wait. gRPC replaces a closed connection without a backoff, so
