@@ -3,8 +3,11 @@ package background
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -24,4 +27,17 @@ func Start(ctx context.Context, work func(context.Context)) (stop func()) {
 // Pause sleeps for d or until ctx is canceled. It reports whether ctx is still active.
 func Pause(ctx context.Context, d time.Duration) bool {
 	return retry.Sleep(ctx, d) == nil && ctx.Err() == nil
+}
+
+// Contain calls work and turns a panic into an error. Servers use it in every goroutine that serves a request, so that
+// one request cannot crash the process. net/http does the same for its handlers.
+func Contain(log *zap.Logger, work func() error) (err error) {
+	defer func() {
+		if reason := recover(); reason != nil {
+			log.Error("a request has failed because of a defect", zap.String("panic", fmt.Sprint(reason)), zap.Stack("stack"))
+			err = errPanic
+		}
+	}()
+
+	return work()
 }
