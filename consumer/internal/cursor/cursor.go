@@ -5,12 +5,10 @@ package cursor
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"strings"
-
-	jsonv2 "github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-	jsonv1 "github.com/go-json-experiment/json/v1"
 )
 
 // maxBytes limits an encoded cursor, which is written after each step.
@@ -34,19 +32,13 @@ func Encode[C any](cursor *C) (string, error) {
 // hasInvalidUTF8 reports whether json.Marshal has silently replaced invalid UTF-8 by U+FFFD, in encoding cursor as
 // text.
 func hasInvalidUTF8(cursor any, text []byte) bool {
-	// Go 1.26 escapes the replacement, but not a real U+FFFD. Escaped backslashes are removed first, because a valid
-	// string may contain these six characters.
-	if bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
-		return true
-	}
-
 	if !bytes.Contains(text, []byte("\ufffd")) {
 		return false
 	}
 
-	// Go 1.27 escapes neither, so only a strict encoder can tell them apart. It cannot see a replacement that the
-	// cursor's own MarshalJSON has made.
-	_, err := jsonv2.Marshal(cursor, jsonv1.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
+	// Only a strict encoder can tell a replacement from a real U+FFFD. It cannot see a replacement that the cursor's own
+	// MarshalJSON has made.
+	_, err := jsonv2.Marshal(cursor, json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
 	return err != nil
 }
 

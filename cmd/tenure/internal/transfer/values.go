@@ -3,11 +3,10 @@ package transfer
 import (
 	"bufio"
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/tenure-go/tenure/internal/textfile"
 )
