@@ -3,6 +3,7 @@ package background
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -28,6 +29,8 @@ func Start(ctx context.Context, work func(context.Context)) (stop func()) {
 func Pause(ctx context.Context, d time.Duration) bool {
 	return retry.Sleep(ctx, d) == nil && ctx.Err() == nil
 }
+
+var errPanic = errors.New("an internal error, which is in the log")
 
 // Contain calls work and turns a panic into an error. Servers use it in every goroutine that serves a request, so that
 // one request cannot crash the process. net/http does the same for its handlers.
