@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // This file tests that the address holds the view, and that the page works for many tenants.
@@ -183,13 +185,11 @@ func (f *fakeGroup) fillTenants(tenants int) []string {
 }
 
 func TestPage_FindsAnyOfManyTenants(t *testing.T) {
-	t.Parallel()
+	etcd := etcdtest.Start(t)
+	wanted := newFakeGroup(t, etcd.Client(t), "local/tenants/sync").fillTenants(100_000)[77_777]
 
-	f, b, _, _ := start(t, 1)
-	ids := newFakeGroup(t, f.client, "local/tenants/sync").fillTenants(100_000)
-	wanted := ids[77_777]
-
-	b.Open("#/local/tenants/sync")
+	page, _ := monitor(t, etcd.Endpoints())
+	b := openPage(t, page+"/#/local/tenants/sync")
 	b.Shows("#sums", "100,000 of 100,000")
 
 	// The user pastes a name from a ticket, opens the tenant, and sends the link.
@@ -203,6 +203,85 @@ func TestPage_FindsAnyOfManyTenants(t *testing.T) {
 	b.Tab(address).Shows("#partition", wanted)
 
 	var size int
-	b.Run(`fetch("state?group=local/tenants/sync&partition=`+wanted+`").then((r) => r.text()).then((t) => t.length)`, &size)
+	b.Run(`fetch("state?group=local/tenants/sync&partition=`+wanted+`").then((r) => r.blob()).then((b) => b.size)`, &size)
 	require.Less(t, size, 200_000)
+}
+
+func TestPage_KeepsPlaceAfterPanelAndReload(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, _ := start(t, 100)
+	b.Look(1280, 860, false)
+	b.Open("#/" + group)
+	b.Shows(firstRow, owner(0))
+	b.Run("scrollTo(0, 2000)", nil)
+	b.Await("history.state.top === 2000")
+
+	b.Click(`[data-partition="50"]`)
+	b.Click("#close")
+	b.Await(`scrollY === 2000 && !document.querySelector("#partition")`)
+
+	b.Reload()
+	b.Shows(firstRow, owner(0))
+
+	var top int
+	b.Run("scrollY", &top)
+	require.Equal(t, 2000, top)
+}
+
+func TestPage_KeepsFocusWhileSortingSlowly(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, _ := start(t, 8)
+	b.Open("#/" + group)
+	b.Shows(firstRow, owner(0))
+
+	b.Call("Network.enable", map[string]any{}, nil)
+	b.Call("Network.emulateNetworkConditions", map[string]any{
+		"offline": false, "latency": 600, "downloadThroughput": -1, "uploadThroughput": -1,
+	}, nil)
+
+	b.Run(`document.querySelector("#partitions th a").focus()`, nil)
+	b.Press("Enter")
+	b.Await(`document.querySelector("#partitions th[aria-sort]")`)
+
+	var focused string
+	b.Run("document.activeElement.tagName", &focused)
+	require.Equal(t, "A", focused, "a second Enter must reverse the order")
+}
+
+func TestPage_TileListsOnlyWhatItCounts(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 4)
+	f.own("unpaused-co", owner(0), "", "")
+	f.put("control/pause/1", map[string]any{"set_by": "ann", "set_at": time.Now()})
+	f.release("1")
+
+	b.Open("#/" + group)
+	b.Click("#sums a")
+	b.Shows("#partitions .pager", "matching")
+
+	var pager string
+	b.Run(`document.querySelector("#partitions .pager").innerText`, &pager)
+	require.Equal(t, "1 matching, of 5 in all", pager)
+}
+
+func TestPage_DoesNotTypeUnderPanel(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, _ := start(t, 8)
+	b.Look(1280, 860, false)
+	b.Open("#/" + group + "/5")
+	b.Await(`document.activeElement.id === "close"`)
+
+	b.Filter("7")
+	b.Shows("#partitions .pager", "1 matching")
+
+	var onTop string
+	b.Run(`{
+		const box = document.querySelector(".filter").getBoundingClientRect();
+		document.elementFromPoint(box.left + 20, box.top + 8).tagName;
+	}`, &onTop)
+	require.Equal(t, "INPUT", onTop)
 }

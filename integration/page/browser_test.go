@@ -202,7 +202,9 @@ func (p *browserPage) Reload() {
 // Filter types a text into the page's filter.
 func (p *browserPage) Filter(text string) {
 	p.tb.Helper()
-	p.Await(`document.querySelector(".filter")`)
+
+	// The previous view stays until the next one has loaded.
+	p.Await(`document.querySelector(/^#\/[^?]/.test(location.hash) ? "#partitions .filter" : "#groups .filter")`)
 	p.Press("/")
 	p.Call("Input.insertText", map[string]any{"text": text}, nil)
 }

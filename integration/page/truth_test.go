@@ -197,3 +197,40 @@ func TestPage_FindingNamesOwnerAndLinksToPartition(t *testing.T) {
 	f.put("control/drain/"+owner(2), map[string]any{"reason": "bad disk", "set_by": "ann"})
 	b.Shows("#members", "bad disk")
 }
+
+func TestPage_KeepsCrashInChartAfterRollingRestart(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 1)
+	tenants := newFakeGroup(t, f.client, "local/tenants/sync")
+	tenants.fill(100, 1)
+	b.Open("#/local/tenants/sync?filter=7")
+	b.Shows(firstRow, owner(0))
+
+	// The first owner goes, and the partition is then handed over twice.
+	for i := 1; i <= 3; i++ {
+		tenants.release("7")
+		b.Lacks(firstRow, owner(i-1))
+
+		tenants.own("7", owner(i), owner(i-1), "to balance")
+		b.Shows(firstRow, owner(i))
+	}
+
+	var bars []string
+	b.Run(`[...document.querySelectorAll('#lines [title="7"] .track span')].map((bar) => bar.title)`, &bars)
+	require.Contains(t, bars, owner(0), "it owned the partition a few seconds ago")
+}
+
+func TestPage_KeepsSpacesInCommand(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 4)
+	f.checkpoint("acme%20%20inc", 1)
+	f.put("control/pause/acme%20%20inc", map[string]any{"set_by": "ann", "set_at": time.Now()})
+	b.Open("#/" + group)
+	b.Shows("#findings code", "tenure partition resume")
+
+	var copied string
+	b.Run(`getSelection().selectAllChildren(document.querySelector("#findings code")), String(getSelection())`, &copied)
+	require.Contains(t, copied, "'acme  inc'")
+}

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"maps"
 	"regexp"
 	"slices"
@@ -68,8 +69,7 @@ func (l *changeLog) add(members, partitions []Change, now time.Time) {
 	// By the reason that the end of a member gives to its partitions.
 	departures := make(map[string]*openEntry)
 	for _, c := range members {
-		// The moves have the same information.
-		if c.isCount {
+		if c.isImplied {
 			continue
 		}
 
@@ -82,8 +82,9 @@ func (l *changeLog) add(members, partitions []Change, now time.Time) {
 
 	for _, c := range partitions {
 		switch {
+		case c.isImplied:
 		case c.move == nil:
-			l.merge(cause{noun: "partition", text: c.Text}, c.Partition, now).isFailure = c.isFailure
+			l.merge(cause{noun: "partition", text: cmp.Or(c.event, c.Text)}, c.Partition, now).isFailure = c.isFailure
 		case departures[c.move.reason] != nil && c.move.to == Unowned:
 			departures[c.move.reason].orphans++
 		default:
@@ -106,6 +107,11 @@ func (l *changeLog) addMove(partition string, m move, now time.Time) {
 	entry := l.merge(cause{noun: "partition", text: m.reason, isMove: true, isRelease: m.to == Unowned}, partition, now)
 	entry.from[m.from] = true
 	entry.to[m.to] = true
+}
+
+// addReclaim adds a partition that was [reclaimed].
+func (l *changeLog) addReclaim(partition, reason string, now time.Time) {
+	l.merge(cause{noun: "partition", text: joined("is back with the same owner", reason)}, partition, now)
 }
 
 // latestAbout returns the latest recent entry about a subject, or nil.
@@ -191,7 +197,8 @@ func (e *openEntry) entry() Entry {
 		text = aboutSeveral(subject, e.cause.text)
 	}
 
-	if e.orphans > 0 {
+	// A member that stops has handed its partitions over.
+	if e.orphans > 0 && e.isFailure {
 		text += ". That left " + screen.Count(e.orphans, "partition", "partitions") + " without an owner"
 	}
 

@@ -186,3 +186,65 @@ func TestReadable_ParsesToSameGroup(t *testing.T) {
 
 	require.Equal(t, "http://etcd:2379", Readable("http://etcd:2379"))
 }
+
+func TestHistory_DoesNotSayThatSuccessivePartsRunTogether(t *testing.T) {
+	t.Parallel()
+
+	w := newWatched()
+	w.next(func(s *groups.Snapshot) { s.Controls.Kind = groups.Job })
+	w.end("a", true)
+
+	// b runs one part at a time.
+	for i := 0; i < 40; i += 2 {
+		id := fmt.Sprintf("%03d", i)
+		w.next(func(s *groups.Snapshot) { s.Ownerships.Put(id, tenure.Ownership{OwnerID: "b"}) })
+		w.next(func(s *groups.Snapshot) {
+			s.Ownerships.Delete(id)
+			s.Controls.Finished = maps.Clone(s.Controls.Finished)
+			s.Controls.Finished[id] = groups.Control{SetAt: w.now}
+		})
+	}
+
+	require.NotContains(t, w.lines(), "20 partitions are running on b")
+}
+
+func TestHistory_ChangesShowLeaseThatWasLostBetweenSnapshots(t *testing.T) {
+	t.Parallel()
+
+	// After an outage of etcd, the members are back before the next snapshot.
+	w := newWatched()
+	w.next(func(s *groups.Snapshot) {
+		for i := 0; i < 300; i += 2 {
+			claim := tenure.Ownership{OwnerID: "a", Since: w.now, Reason: "reclaimed after a lost lease"}
+			s.Ownerships.Put(fmt.Sprintf("%03d", i), claim)
+		}
+	})
+
+	require.Len(t, w.lines(), 1)
+}
+
+func TestHistory_PauseIsOneLine(t *testing.T) {
+	t.Parallel()
+
+	w := newWatched()
+	w.next(func(s *groups.Snapshot) { s.Controls.Paused["000"] = groups.Control{Reason: "unpaid", SetAt: w.now} })
+	w.next(func(s *groups.Snapshot) { s.Ownerships.Delete("000") })
+
+	require.Equal(t, []string{"partition 000 is paused: unpaid"}, w.lines())
+}
+
+func TestHistory_HandoverAtStopLeavesNoOrphans(t *testing.T) {
+	t.Parallel()
+
+	// The last releases and the end of the member are in one snapshot.
+	w := newWatched()
+	w.end("a", true)
+	w.next(func(s *groups.Snapshot) {
+		for i := 0; i < 300; i += 2 {
+			claim := tenure.Ownership{OwnerID: "b", PreviousOwner: "a", Reason: "reassigned from a: member a is leaving"}
+			s.Ownerships.Put(fmt.Sprintf("%03d", i), claim)
+		}
+	})
+
+	require.Equal(t, []string{"member a has stopped", "150 partitions moved from a to b: member a is leaving"}, w.lines())
+}

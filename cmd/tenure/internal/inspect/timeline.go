@@ -60,17 +60,8 @@ func spanOf(s *groups.Snapshot, id string) Span {
 	return span
 }
 
-// add adds the turns between two snapshots. Only these partitions, and those with a new claim, can have one.
-func (t *timeline) add(before, after *groups.Snapshot, changed map[string]bool, now time.Time) {
-	// If a member loses its lease and claims its partitions again, a snapshot may show nothing in between.
-	reclaimed := make(map[string]bool)
-	for id := range after.Ownerships.ChangedSince(before.Ownerships) {
-		was, is := before.Ownerships.Get(id), after.Ownerships.Get(id)
-		if is.OwnerID != "" && is.OwnerID == was.OwnerID && !is.Since.Equal(was.Since) {
-			reclaimed[id] = true
-		}
-	}
-
+// add adds the turns between two snapshots. Only partitions that may have changed, or were [reclaimed], can have one.
+func (t *timeline) add(before, after *groups.Snapshot, changed, reclaimed map[string]bool, now time.Time) {
 	for id := range changed {
 		was, is := spanOf(before, id), spanOf(after, id)
 		if !reclaimed[id] && (was.OwnerID != is.OwnerID || was.State != is.State) {

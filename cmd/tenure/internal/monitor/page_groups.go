@@ -87,7 +87,9 @@ func (p *Page) lookAtAll(at time.Time) func(query) content {
 
 		// An alert names its group in the encoded form.
 		search: func(g groupRow) searchable {
-			return searchable{name: strings.ToLower(g.Name), state: strings.ToLower(g.Notes + "\n" + g.Group.Group)}
+			return searchable{
+				name: strings.ToLower(g.Name), state: strings.ToLower(g.Notes), details: strings.ToLower(g.Group.Group),
+			}
 		},
 	}
 

@@ -83,8 +83,10 @@ func (g *groupLook) partitionTable() *table[inspect.Partition] {
 			"state":      func(p inspect.Partition) sortKey { return byText(g.StateOf(p, g.Names)) },
 		},
 		search: func(p inspect.Partition) searchable {
-			state := strings.TrimSpace(g.StateOf(p, g.Names) + "\n" + g.Why(p, g.Names, g.at))
-			return searchable{name: strings.ToLower(p.ID), owner: owners[p.OwnerID], state: strings.ToLower(state)}
+			return searchable{
+				name: strings.ToLower(p.ID), owner: owners[p.OwnerID],
+				state: strings.ToLower(g.StateOf(p, g.Names)), details: strings.ToLower(g.Why(p, g.Names, g.at)),
+			}
 		},
 	}
 }
@@ -134,8 +136,11 @@ func (g *groupLook) detailsOf(p inspect.Partition) *partitionDetails {
 	return d
 }
 
-// maxSpans is how many spans the chart has in all. Each line keeps its latest ones.
-const maxSpans = 600
+// The chart has at most maxSpans, and each line only its latest maxSpansPerLine.
+const (
+	maxSpans        = 700
+	maxSpansPerLine = 50
+)
 
 // chartLine is the recent past of a partition.
 type chartLine struct {
@@ -143,23 +148,29 @@ type chartLine struct {
 	Spans     []inspect.Span `json:"spans"`
 }
 
-// chart returns the lines of the partitions that the table has on its first page by default. If those are all, they
-// are sorted by name, so that each keeps its line.
-func (g *groupLook) chart(h *inspect.History) []chartLine {
+// chart returns the lines of the partitions that the table has first by default. If those are all, they are sorted by
+// name, so that each keeps its line.
+func (g *groupLook) chart(h *inspect.History) (lines []chartLine) {
 	indexes := g.partitions.sorted("")
-	if len(indexes) > pageSize {
-		indexes = indexes[:pageSize]
-	} else {
-		indexes = slices.Sorted(slices.Values(indexes))
-	}
-
-	ids := lists.Map(indexes, func(i int) string { return g.At(i).ID })
+	ids := lists.Map(indexes[:min(len(indexes), pageSize)], func(i int) string { return g.At(i).ID })
 	spans := h.Spans(ids)
 
-	return lists.Map(ids, func(id string) chartLine {
-		latest := spans[id][max(0, len(spans[id])-maxSpans/len(ids)):]
-		return chartLine{Partition: id, Spans: latest}
-	})
+	// With shorter lines instead of fewer, a rolling restart would push the crash before it out of the chart.
+	room := maxSpans
+	for _, id := range ids {
+		latest := spans[id][max(0, len(spans[id])-maxSpansPerLine):]
+		if room -= len(latest); room < 0 {
+			break
+		}
+
+		lines = append(lines, chartLine{Partition: id, Spans: latest})
+	}
+
+	if len(lines) == len(indexes) {
+		slices.SortFunc(lines, func(a, b chartLine) int { return inspect.Natural(a.Partition, b.Partition) })
+	}
+
+	return lines
 }
 
 func ownersIn(chart []chartLine) (ids []string) {

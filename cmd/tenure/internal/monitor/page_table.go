@@ -38,7 +38,17 @@ type sortKey struct {
 }
 
 // searchable is what a filter looks at in a row, in lower case.
-type searchable struct{ name, owner, state string }
+type searchable struct{ name, owner, state, details string }
+
+// contains reports whether a row matches a filter. One like "state:paused" looks only at the state.
+func (s searchable) contains(filter string) bool {
+	if state, isState := strings.CutPrefix(filter, "state:"); isState {
+		return strings.Contains(s.state, state)
+	}
+
+	return strings.Contains(s.name, filter) || strings.Contains(s.owner, filter) ||
+		strings.Contains(s.state, filter) || strings.Contains(s.details, filter)
+}
 
 // table selects rows. Anyone can send any number of selections, so it keeps what they have in common: one that is new
 // takes a few milliseconds for 100,000 rows. A table is not safe for concurrent use.
@@ -123,7 +133,7 @@ func (t *table[T]) filter(indexes []int, text string) []int {
 		switch row := t.texts[i]; {
 		case row.name == text:
 			exact = append(exact, i)
-		case strings.Contains(row.name, text) || strings.Contains(row.owner, text) || strings.Contains(row.state, text):
+		case row.contains(text):
 			others = append(others, i)
 		}
 	}

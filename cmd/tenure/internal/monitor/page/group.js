@@ -101,7 +101,7 @@ function membersView(address, group, now) {
   return html`
     <section id="members" class="card" aria-labelledby="members-title">
       <h2 id="members-title">Members ${plannerView(group, now)}</h2>
-      ${members && tableOf(table, members.rows)}
+      ${tableOf(table, members?.rows)}
       ${members?.total === 0 && html`<p class="none">The group has no members.</p>`}
       ${isCut && html`<p class="none">The first ${members.rows.length} of ${count(members.total)}.</p>`}
     </section>

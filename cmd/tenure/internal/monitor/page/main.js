@@ -24,6 +24,7 @@ class App {
   start() {
     addEventListener("hashchange", () => this.#followAddress());
     addEventListener("input", (event) => this.#filter(/** @type {HTMLInputElement} */ (event.target).value));
+    addEventListener("focusin", (event) => this.#focused(/** @type {Element} */ (event.target)));
     addEventListener("keydown", (event) => this.#press(event));
 
     // Ages and the chart move on even if nothing changes.
@@ -53,6 +54,14 @@ class App {
   /** @param {string} filter */
   #filter(filter) {
     this.#replace({ filter, page: "" });
+  }
+
+  /** @param {Element} element */
+  #focused(element) {
+    // The panel would cover the field.
+    if (element.matches(".filter") && this.#address.partition) {
+      this.#replace({ partition: "" });
+    }
   }
 
   #received() {

@@ -13,8 +13,12 @@ export function keepPlace() {
     const address = location.hash;
 
     clearTimeout(timer);
-    timer = setTimeout(() => location.hash === address && history.replaceState({ top: scrollY }, ""), 100);
+    timer = setTimeout(() => location.hash === address && savePlace(), 100);
   });
+}
+
+function savePlace() {
+  history.replaceState({ top: scrollY }, "");
 }
 
 /**
@@ -28,12 +32,17 @@ export function goToPlace(before, address) {
   const hasOtherRows = address.page !== before?.page || address.filter !== before.filter;
   const isTyping = document.activeElement?.matches(".filter");
 
-  if (isNewGroup && history.state) {
+  if (history.state && (isNewGroup || (hasOtherRows && !isTyping))) {
     scrollTo(0, history.state.top);
   } else if (isNewGroup && !(address.filter || address.page || address.sort)) {
     scrollTo(0, 0);
   } else if ((isNewGroup || hasOtherRows) && !isTyping) {
     listing?.scrollIntoView();
+  }
+
+  // A new entry has no place yet, and the user need not scroll before a reload.
+  if (!history.state) {
+    savePlace();
   }
 
   if (address.partition && (isNewGroup || address.partition !== before.partition)) {

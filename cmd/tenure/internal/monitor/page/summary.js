@@ -13,7 +13,7 @@ import { html } from "./text.js";
  * @property {string} title
  * @property {string} text
  * @property {boolean} [isBad]
- * @property {string} [filter] that finds the partitions which it counts
+ * @property {string} [state] of the partitions that it counts
  */
 
 /**
@@ -27,10 +27,10 @@ export function summaryView(address, group, now) {
   const [first, ...rest] = g.job ? jobTiles(g) : streamTiles(group, now);
 
   /** @param {Tile} tile */
-  const tileView = ({ title, text, isBad, filter }) => html`
+  const tileView = ({ title, text, isBad, state }) => html`
     <div key=${title} class=${isBad ? "bad" : ""}>
       <dt>${title}</dt>
-      <dd>${filter ? html`<a href=${linkTo({ ...address, filter, page: "" })}>${text}</a>` : text}</dd>
+      <dd>${state ? html`<a href=${linkTo({ ...address, filter: `state:${state}`, page: "" })}>${text}</a>` : text}</dd>
     </div>
   `;
 
@@ -84,7 +84,7 @@ function jobTiles(g) {
     { title: "Parts done", text: `${count(g.finished)} of ${count(g.partitions)}` },
     { title: "Running", text: count(g.owned) },
     { title: g.unowned > 0 ? "Unowned" : "Waiting", text: count(g.waiting + g.unowned), isBad: g.unowned > 0 },
-    { title: "Failed", text: count(g.failed), isBad: g.failed > 0, filter: g.failed > 0 ? "failed" : "" },
+    { title: "Failed", text: count(g.failed), isBad: g.failed > 0, state: g.failed > 0 ? "failed" : "" },
   ];
 }
 
@@ -95,11 +95,11 @@ function jobTiles(g) {
  */
 function troubleTiles(g) {
   const counts = [
-    { title: "Partitions losing events", n: g.expiring, isBad: true, filter: "losing events" },
-    { title: "Stuck", n: g.stuck, isBad: true, filter: "stuck" },
-    { title: "Failing", n: g.failing, isBad: true, filter: "failing" },
-    { title: "Abandoned", n: g.abandoned ?? 0, isBad: g.needs_attention, filter: "abandoned" },
-    { title: "Paused", n: g.paused, filter: "paused" },
+    { title: "Partitions losing events", n: g.expiring, isBad: true, state: "losing events" },
+    { title: "Stuck", n: g.stuck, isBad: true, state: "stuck" },
+    { title: "Failing", n: g.failing, isBad: true, state: "failing" },
+    { title: "Abandoned", n: g.abandoned ?? 0, isBad: g.needs_attention, state: "abandoned" },
+    { title: "Paused", n: g.paused, state: "paused" },
   ];
 
   return counts.filter(({ n }) => n > 0).map(({ n, ...tile }) => ({ ...tile, text: count(n) }));

@@ -27,16 +27,17 @@ import { html } from "./text.js";
  */
 
 /**
- * Returns a table without the columns that are empty in every row.
+ * Returns a table without the columns that are empty in every row. While its rows are loading, it keeps its headings,
+ * because one of them may have the focus.
  * @template {{is_problem?: boolean}} R
  * @param {Table<R>} table
- * @param {R[]} rows
+ * @param {R[] | undefined} rows
  * @returns {View}
  */
 export function tableOf(table, rows) {
   /** @param {View} cell */
   const hasValue = (cell) => Boolean(cell) && cell !== unknown;
-  const columns = table.columns.filter((column) => rows.some((row) => hasValue(column.cell(row))));
+  const columns = table.columns.filter((column) => rows?.some((row) => hasValue(column.cell(row))) ?? true);
 
   /** @param {R} row */
   const line = (row) => html`
@@ -49,7 +50,7 @@ export function tableOf(table, rows) {
     <div class="scroll">
       <table>
         <thead><tr>${columns.map((column) => heading(table, column))}</tr></thead>
-        <tbody>${rows.map(line)}</tbody>
+        <tbody>${rows?.map(line)}</tbody>
       </table>
     </div>
   `;
@@ -91,18 +92,17 @@ function heading(table, { title, sort, kind }) {
  * @returns {View}
  */
 export function mainTable(address, noun, table, rows) {
-  if (!rows) {
-    return html`<p class="none">Not loaded yet.</p>`;
-  }
-
-  if (rows.total > 0 && rows.matches === 0) {
+  if (rows && rows.total > 0 && rows.matches === 0) {
     return html`<p class="none">None of the ${count(rows.total)} ${noun} matches “${address.filter.trim()}”.</p>`;
   }
 
   /** @param {string} sort */
   const linkToOrder = (sort) => linkTo({ ...address, sort, page: "" });
 
-  return [tableOf({ ...table, order: address.sort, linkToOrder }, rows.rows), pager(address, rows)];
+  return [
+    tableOf({ ...table, order: address.sort, linkToOrder }, rows?.rows),
+    rows ? pager(address, rows) : html`<p class="none">Not loaded yet.</p>`,
+  ];
 }
 
 /**
