@@ -68,7 +68,7 @@ func TestPage_FilterBelongsToOneView(t *testing.T) {
 	b.Filter("11 ")
 	b.Shows("#partitions .pager", "1 matching, of 12")
 
-	b.Filter("x")
+	b.Press("x")
 	b.Shows("#partitions", "None of the 12 partitions matches “11 x”")
 
 	b.Click("#home")
