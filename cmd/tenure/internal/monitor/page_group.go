@@ -116,7 +116,7 @@ func (g *groupLook) addSummary() {
 	}
 
 	for p := range g.Active() {
-		if at := writtenAt(p); !at.IsZero() && (c.OldestCheckpoint.IsZero() || at.Before(c.OldestCheckpoint)) {
+		if at := p.WrittenAt(); !at.IsZero() && (c.OldestCheckpoint.IsZero() || at.Before(c.OldestCheckpoint)) {
 			c.OldestCheckpoint = at
 		}
 

@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -81,7 +82,7 @@ func (p *Page) lookAtAll(at time.Time) func(query) content {
 			"group":   func(g groupRow) sortKey { return byText(g.Name) },
 			"owned":   func(g groupRow) sortKey { return byNumber(float64(g.Owned) / float64(max(1, g.Partitions))) },
 			"members": func(g groupRow) sortKey { return byNumber(g.Members + g.Clients) },
-			"lag":     func(g groupRow) sortKey { return byOptional(g.Lag) },
+			"lag":     func(g groupRow) sortKey { return byNumber(*cmp.Or(g.Lag, new(inspect.UnknownLag))) },
 			"notes":   func(g groupRow) sortKey { return byText(g.Notes) },
 		},
 

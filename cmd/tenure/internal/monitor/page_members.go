@@ -56,7 +56,7 @@ func rankOfMember(m inspect.MemberView) rank {
 }
 
 func memberTable(members []inspect.MemberView) *table[inspect.MemberView] {
-	now := time.Now()
+	values := inspect.MemberValues(time.Now())
 
 	return &table[inspect.MemberView]{
 		length: len(members),
@@ -64,9 +64,9 @@ func memberTable(members []inspect.MemberView) *table[inspect.MemberView] {
 		columns: map[string]func(inspect.MemberView) sortKey{
 			"":           func(m inspect.MemberView) sortKey { return byNumber(int(rankOfMember(m))) },
 			"member":     func(m inspect.MemberView) sortKey { return byText(m.Name()) },
-			"partitions": func(m inspect.MemberView) sortKey { return byNumber(len(m.Partitions)) },
-			"load":       func(m inspect.MemberView) sortKey { return byOptional(shareOf(m.Load)) },
-			"since":      func(m inspect.MemberView) sortKey { return byAge(m.StartedAt, now) },
+			"partitions": byValueOf(values["PARTITIONS"]),
+			"load":       byValueOf(values["LOAD"]),
+			"since":      byValueOf(values["SINCE"]),
 			"state":      func(m inspect.MemberView) sortKey { return byText(m.StateWords()) },
 			"host":       func(m inspect.MemberView) sortKey { return byText(m.Host) },
 			"version":    func(m inspect.MemberView) sortKey { return byText(m.ProgramVersion) },

@@ -32,7 +32,7 @@ func (g *groupLook) partitionRowOf(p inspect.Partition) partitionRow {
 		Partition:  p.ID,
 		OwnerID:    p.OwnerID,
 		Since:      p.Since.Truncate(time.Second),
-		WrittenAt:  writtenAt(p).Truncate(time.Second),
+		WrittenAt:  p.WrittenAt().Truncate(time.Second),
 		Rate:       p.Rate,
 		Load:       shareOf(p.Load),
 		LagSeconds: p.LagSeconds,
@@ -67,6 +67,8 @@ func (g *groupLook) partitionTable() *table[inspect.Partition] {
 		owners[m.OwnerID] = strings.ToLower(g.Names.Of(m.OwnerID) + "\n" + m.OwnerID)
 	}
 
+	values := inspect.PartitionValues(g.at)
+
 	return &table[inspect.Partition]{
 		length: g.Len(),
 		at:     g.At,
@@ -74,12 +76,12 @@ func (g *groupLook) partitionTable() *table[inspect.Partition] {
 			"":           func(p inspect.Partition) sortKey { return byNumber(int(rankOfPartition(p))) },
 			"partition":  func(p inspect.Partition) sortKey { return byText(p.ID) },
 			"owner":      func(p inspect.Partition) sortKey { return byText(g.Names.Of(p.OwnerID)) },
-			"since":      func(p inspect.Partition) sortKey { return byAge(p.Since, g.at) },
-			"rate":       func(p inspect.Partition) sortKey { return byNumber(p.Rate) },
-			"lag":        func(p inspect.Partition) sortKey { return byOptional(p.Lag) },
-			"behind":     func(p inspect.Partition) sortKey { return byOptional(p.LagSeconds) },
-			"load":       func(p inspect.Partition) sortKey { return byOptional(shareOf(p.Load)) },
-			"checkpoint": func(p inspect.Partition) sortKey { return byAge(writtenAt(p), g.at) },
+			"since":      byValueOf(values["SINCE"]),
+			"rate":       byValueOf(values["RATE"]),
+			"lag":        byValueOf(values["LAG"]),
+			"behind":     byValueOf(values["BEHIND"]),
+			"load":       byValueOf(values["LOAD"]),
+			"checkpoint": byValueOf(values["AGE"]),
 			"state":      func(p inspect.Partition) sortKey { return byText(g.StateOf(p, g.Names)) },
 		},
 		search: func(p inspect.Partition) searchable {
@@ -89,15 +91,6 @@ func (g *groupLook) partitionTable() *table[inspect.Partition] {
 			}
 		},
 	}
-}
-
-// writtenAt returns the time of a partition's checkpoint, or zero.
-func writtenAt(p inspect.Partition) time.Time {
-	if p.Checkpoint == nil {
-		return time.Time{}
-	}
-
-	return p.Checkpoint.WrittenAt
 }
 
 func shareOf(load *inspect.Load) *float64 {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 )
@@ -143,22 +142,9 @@ func (t *table[T]) filter(indexes []int, text string) []int {
 
 func byNumber[N int | int64 | float64](n N) sortKey { return sortKey{number: float64(n)} }
 
-// byOptional sorts an unknown number below all others.
-func byOptional[N int64 | float64](n *N) sortKey {
-	if n == nil {
-		return byNumber(-1)
-	}
-
-	return byNumber(*n)
-}
-
 func byText(text string) sortKey { return sortKey{text: text} }
 
-// byAge sorts the zero time below all others.
-func byAge(then, now time.Time) sortKey {
-	if then.IsZero() {
-		return byNumber(-1)
-	}
-
-	return byNumber(max(0, now.Sub(then).Seconds()))
+// byValueOf returns a column that is sorted by a number.
+func byValueOf[T any](value func(T) float64) func(T) sortKey {
+	return func(row T) sortKey { return byNumber(value(row)) }
 }

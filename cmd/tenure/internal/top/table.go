@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -82,12 +80,12 @@ func (f *frame) buildTable(width int) table {
 	}
 
 	sortColumn := max(0, slices.Index(all.Head, sortHead))
-	t.columns = columnsOf(&all, sortColumn)
+	t.columns = f.columnsOf(all.Head, sortColumn)
 	t.rows = f.filterRows(all.Rows, t.columns)
 
 	// The rows are already sorted by the first column.
 	if sortColumn > 0 {
-		t.sortBy(sortColumn)
+		t.sortBy(sortColumn, f.valuesOf(sortHead))
 	}
 
 	if f.reversed[f.tab] {
@@ -144,16 +142,46 @@ func omitCommands(all *inspect.Table) {
 	}
 }
 
-// columnsOf returns a table's columns. Those with only numbers are aligned to the right.
-func columnsOf(all *inspect.Table, sortColumn int) []screen.Column {
-	columns := make([]screen.Column, len(all.Head))
-	for i, head := range all.Head {
-		// The first column has names, which may be numbers.
-		isNumber := i > 0 && !slices.ContainsFunc(all.Rows, func(row []string) bool {
-			_, ok := number(row[i])
-			return !ok
-		})
+// isNumeric reports whether a column of the current tab has numbers.
+func (f *frame) isNumeric(head string) bool {
+	if f.tab == members {
+		return inspect.MemberValues(f.at)[head] != nil
+	}
 
+	return inspect.PartitionValues(f.at)[head] != nil
+}
+
+// valuesOf returns the numbers in a column of the current tab, by the names of their rows. It returns nil for text.
+func (f *frame) valuesOf(head string) map[string]float64 {
+	if !f.isNumeric(head) {
+		return nil
+	}
+
+	values := make(map[string]float64)
+
+	if f.tab == members {
+		valueOf := inspect.MemberValues(f.at)[head]
+		for _, m := range f.Members {
+			values[f.Names.Of(m.OwnerID)] = valueOf(m)
+		}
+
+		return values
+	}
+
+	valueOf := inspect.PartitionValues(f.at)[head]
+	for i := range f.Len() {
+		p := f.At(i)
+		values[p.ID] = valueOf(p)
+	}
+
+	return values
+}
+
+// columnsOf returns a table's columns. Those with numbers are aligned to the right.
+func (f *frame) columnsOf(heads []string, sortColumn int) []screen.Column {
+	columns := make([]screen.Column, len(heads))
+	for i, head := range heads {
+		isNumber := f.isNumeric(head)
 		if i == sortColumn {
 			head += "*"
 		}
@@ -190,13 +218,12 @@ func (f *frame) filterRows(rows [][]string, columns []screen.Column) [][]string 
 }
 
 // sortBy sorts the rows by a column: numbers in descending order, and text in natural order with empty cells last.
-func (t *table) sortBy(column int) {
+// For values, see [frame.valuesOf].
+func (t *table) sortBy(column int, values map[string]float64) {
 	slices.SortStableFunc(t.rows, func(a, b []string) int {
 		switch {
-		case t.columns[column].Right:
-			x, _ := number(a[column])
-			y, _ := number(b[column])
-			return cmp.Compare(y, x)
+		case values != nil:
+			return cmp.Compare(values[b[0]], values[a[0]])
 		case a[column] == "" && b[column] != "":
 			return 1
 		case a[column] != "" && b[column] == "":
@@ -237,28 +264,6 @@ func (f *frame) ownerIDs() map[string]string {
 	}
 
 	return ids
-}
-
-// number returns the value of a cell with a number, a percentage or an age.
-func number(cell string) (float64, bool) {
-	if cell == "" || cell == "-" {
-		return -1, true
-	}
-
-	// time.ParseDuration has no unit for days.
-	days, rest, found := strings.Cut(cell, "d")
-	if !found {
-		days = "0"
-		rest = cell
-	}
-
-	if age, err := time.ParseDuration(rest); err == nil {
-		n, err := strconv.Atoi(days)
-		return float64(n)*24*60*60 + age.Seconds(), err == nil
-	}
-
-	n, err := strconv.ParseFloat(strings.ReplaceAll(strings.TrimSuffix(cell, "%"), ",", ""), 64)
-	return n, err == nil
 }
 
 // addShares adds a bar for each member's share of the load, or of the partitions if the load is not known.
