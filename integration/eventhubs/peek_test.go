@@ -21,7 +21,6 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/tenurebin"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -238,8 +237,8 @@ func TestConsume_TakesOverInSharedGroup(t *testing.T) {
 	require.NoError(t, err)
 	p := s.startConsume("--share-group")
 	require.Eventually(t, func() bool {
-		members, err := admin.ListMembers(t.Context(), store.Store, group)
-		return err == nil && len(members) == 2
+		now, err := store.Store.Read(t.Context(), group)
+		return err == nil && len(now.Members) == 2
 	}, awaitTimeout, 20*time.Millisecond)
 	require.NoError(t, presence.Leave(t.Context())) // as when its lease expires
 	_, err = s.command("partition", "resume", group.String(), "0")

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -32,24 +31,4 @@ func ListForeign(ctx context.Context, s *groups.Store, group tenure.Group) ([]st
 	})
 
 	return foreign, err
-}
-
-// ListMembers returns the members of a group. It ignores records that cannot be decoded, because later versions may
-// have written them.
-//
-// Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func ListMembers(ctx context.Context, s *groups.Store, group tenure.Group) ([]groups.MemberRecord, error) {
-	kvs, _, err := s.Session.List(ctx, group, record.KindMember)
-	if err != nil {
-		return nil, err
-	}
-
-	members := make([]groups.MemberRecord, 0, len(kvs))
-	for _, kv := range kvs {
-		if m, err := groups.DecodeMember(kv.Value); err == nil && kv.Lease != 0 {
-			members = append(members, m)
-		}
-	}
-
-	return members, nil
 }
