@@ -1,6 +1,6 @@
 // Package detsched makes goroutine scheduling in a synctest bubble deterministic: given the same seed, a program built
 // with its edits does everything in the same order. The program must run with GOMAXPROCS=1 and without garbage
-// collection. Go guarantees no such order, so the edits patch the runtime of Go 1.26. They do not work with other
+// collection. Go guarantees no such order, so the edits patch the runtime of Go 1.27. They do not work with other
 // versions, so the Makefile pins the toolchain of the targets that use them.
 package detsched
 
@@ -24,7 +24,7 @@ func Environment(seed string) []string {
 // BuildTest is [build.Test] with the deterministic scheduler. It fails if this version of Go cannot be patched.
 func BuildTest(dir, pkg string, edits ...build.Edit) (string, error) {
 	if _, err := build.Apply(runtimeEdits()...); err != nil {
-		return "", fmt.Errorf("the deterministic scheduler needs Go 1.26, and cannot patch %s: use the make targets, or "+
+		return "", fmt.Errorf("the deterministic scheduler needs Go 1.27, and cannot patch %s: use the make targets, or "+
 			"set GOTOOLCHAIN to the Makefile's SIMULATION_TOOLCHAIN: %w", runtime.Version(), err)
 	}
 
@@ -99,19 +99,25 @@ func bubbleRand32() uint32 {
 		// The order of a large map of pointers depends on their addresses, and so on all earlier allocations. Some of
 		// those depend on real time, for example on which thread runs the program. So give all pointers to the heap the
 		// same hash, which orders them by insertion. A map can then hold only a few hundred of them.
-		edit("runtime", "alg.go", "func alginit() {\n", `func alginit() {
-	for i := range hashkey { // Use the hash functions that are written in Go.
-		hashkey[i] = uintptr(bootstrapRand())
-	}
-}
+		edit("internal/runtime/maps", "runtime_alg.go",
+			"	// Install AES hash algorithms if the instructions needed are present.\n",
+			"	return // Use the hash functions that are written in Go.\n"),
+		edit("internal/runtime/maps", "runtime_hash64.go", "func memHash64Fallback(k uint64, seed uintptr) uintptr {\n",
+			`//go:linkname inHeap
+func inHeap(p uintptr) bool
 
-func unusedAlginit() {
-`),
-		edit("runtime", "hash64.go", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n",
-			`func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {
-	if spanOfHeap(uintptr(r8(p))) != nil {
+func memHash64Fallback(k uint64, seed uintptr) uintptr {
+	if inHeap(uintptr(k)) {
 		return seed
 	}
+`),
+		edit("runtime", "rand.go", "//go:linkname maps_rand internal/runtime/maps.rand\n",
+			`//go:linkname maps_inHeap internal/runtime/maps.inHeap
+func maps_inHeap(p uintptr) bool {
+	return spanOfHeap(p) != nil
+}
+
+//go:linkname maps_rand internal/runtime/maps.rand
 `),
 
 		// The rest is for speed. A program that runs for 50 ms and frees nothing would spend much of that time on allocating
