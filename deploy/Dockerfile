@@ -15,7 +15,7 @@
 # For a release, goreleaser sets BINARY=release and puts the binaries next to this file.
 ARG BINARY=source
 
-FROM golang:1.26-bookworm AS source
+FROM golang:1.27-trixie AS source
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # node_at_least VERSION FOLDER puts npm and Node VERSION or later in PATH. If the installed ones are missing or older,
-# as on Debian 12, micromamba installs them from conda-forge into FOLDER.
+# as on Debian, micromamba installs them from conda-forge into FOLDER.
 node_at_least() {
 	export PATH=$2/bin:$PATH
 	local found

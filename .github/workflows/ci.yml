@@ -22,10 +22,9 @@ jobs:
         target:
           [actionlint, check, test, test-race, test-integration, test-upgrade, test-simulation, test-servers, test-deploy]
     runs-on: ubuntu-24.04
-    # .ci/run installs Debian packages. Ubuntu's chromium is a snap. The image has no micromamba, so the tests that
-    # need a Kubernetes API server are skipped. The weekly workflow runs them.
+    # .ci/run installs Debian packages. Ubuntu's chromium is a snap.
     container:
-      image: golang:1.26-trixie
+      image: golang:1.27-trixie
       options: --init # reaps the processes that tests kill
     timeout-minutes: 45
     steps:
@@ -34,6 +33,9 @@ jobs:
           fetch-depth: 0 # The binary takes its version from the tags, and test-upgrade builds an earlier commit.
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2 # for Node, Python and Kubernetes
+        with:
+          init-shell: none
 
       # Each target has its own cache, because they compile the dependencies differently: plainly, with the race
       # detector, or with a patched runtime. The Makefile has the versions of the tools. "test" runs as tenure-ci.
@@ -61,6 +63,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: go run ./cmd/tenure demo
       - run: go test ./...

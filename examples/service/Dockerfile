@@ -3,7 +3,7 @@
 #   docker build -t registry.example.com/orders:1.0.0 .
 #
 # In Tenure's own repository, add: -f examples/service/Dockerfile --build-arg PACKAGE=./examples/service
-FROM golang:1.26-bookworm AS build
+FROM golang:1.27-trixie AS build
 ARG PACKAGE=.
 ENV GOCACHE=/cache
 WORKDIR /src

@@ -64,7 +64,7 @@ binaries() {
 	cat > go.mod <<-END
 		module cluster
 
-		go 1.26.0
+		go 1.27.0
 
 		require (
 			github.com/containerd/containerd/v2 v2.4.2
@@ -88,7 +88,7 @@ kubernetes() {
 	cat > go.mod <<-END
 		module kubernetes
 
-		go 1.26.0
+		go 1.27.0
 
 		require (
 			helm.sh/helm/v4 v4.3.2
@@ -319,8 +319,7 @@ case $1 in
 	[[ -x $folder/bin/keda-adapter ]] || (keda)
 	(images)
 	# The cluster has no route to the registries that the command's modules and packages come from.
-	command -v npm > /dev/null || command -v micromamba > /dev/null || packages nodejs npm
-	node_at_least 20 "$folder/node"
+	node_at_least 26 "$folder/node"
 	(cd "$repository" && go mod download && npm ci --silent --prefix integration/hubsim)
 	rm -rf "$state"
 	# The kubelet changes these for the whole machine, and leaves cgroups behind.

@@ -2,7 +2,7 @@
 //
 //	go run ./integration/services ./examples/orders
 //
-// The services are etcd, the simulated hub with 20 events per second, and Postgres. They require Node 20 and Postgres
+// The services are etcd, the simulated hub with 20 events per second, and Postgres. They require Node 26 and Postgres
 // 14 or later. The program finds their addresses in TENURE_ENDPOINTS, EVENTHUB_CONNECTION_STRING and DATABASE_URL. A
 // service whose variable is already set is not started. Without a program, the services run until Ctrl-C. The program
 // can belong to another module.

@@ -15,7 +15,7 @@ import (
 )
 
 // minVersion is the minimum major version of Node.
-const minVersion = 20
+const minVersion = 26
 
 // ErrNone means that Node is missing or too old, or that npm cannot install the packages.
 var ErrNone = fmt.Errorf("needs Node %d or later, with npm packages", minVersion)

@@ -20,7 +20,7 @@ import (
 var pom []byte
 
 // errNone means that the machine lacks the programs that install and run Kafka.
-var errNone = errors.New("needs Java 17 or later and Maven, such as Debian's packages default-jre-headless and maven")
+var errNone = errors.New("needs Java 25 or later and Maven")
 
 // install returns Kafka's class path. The libraries are kept in bin/kafka until pom.xml changes.
 var install = sync.OnceValues(func() (string, error) {

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrNone means that the machine has no suitable Python, or that pip cannot install the packages.
-var ErrNone = errors.New("needs Python 3.10 or later, with venv (on Debian, python3-venv) and pip packages")
+var ErrNone = errors.New("needs Python 3.15 or later, with venv and pip packages")
 
 // Install returns the path of the interpreter in the virtual environment bin/venv-NAME, which contains the packages of
 // a requirements file. The environment is reused until that file changes. A file lock lets several test binaries call
@@ -45,13 +45,13 @@ func Install(name, requirements string) (string, error) {
 }
 
 // create replaces dir with an empty virtual environment. The first Python in PATH may be too old or lack venv, so it
-// also tries the system's.
+// also tries python3.15.
 func create(dir string) error {
 	const script = `import sys, venv
-assert sys.version_info >= (3, 10), sys.version
+assert sys.version_info >= (3, 15), sys.version
 venv.create(sys.argv[1], clear=True, symlinks=True, with_pip=True)`
 	var failures []error
-	for _, python := range []string{"python3", "/usr/bin/python3"} {
+	for _, python := range []string{"python3", "python3.15"} {
 		out, err := testkit.Command(python, "-c", script, dir).CombinedOutput()
 		if err == nil {
 			return nil
