@@ -6,6 +6,7 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"path"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/checkpoints"
@@ -52,12 +54,13 @@ func OpenContainer(address, connectionString string, hosts tokenhosts.List) (*Co
 	}
 
 	c := &Container{name: parsed.Scheme + "://" + parsed.Host + "/" + path}
+	options := &container.ClientOptions{PerCallPolicies: []policy.Policy{pinAPIVersion{}}}
 	switch {
 	case parsed.Query().Get("sig") != "":
-		c.client, err = container.NewClientWithNoCredential(address, nil)
+		c.client, err = container.NewClientWithNoCredential(address, options)
 	case connectionString != "":
 		containerName := path[strings.LastIndex(path, "/")+1:]
-		c.client, err = container.NewClientFromConnectionString(connectionString, containerName, nil)
+		c.client, err = container.NewClientFromConnectionString(connectionString, containerName, options)
 		if err == nil {
 			// The connection string selects the account, which may not be the one in address. The query is cut off
 			// because it may hold a SAS token.
@@ -72,7 +75,7 @@ func OpenContainer(address, connectionString string, hosts tokenhosts.List) (*Co
 		var identity *azidentity.DefaultAzureCredential
 		identity, err = azidentity.NewDefaultAzureCredential(nil)
 		if err == nil {
-			c.client, err = container.NewClient(c.name, identity, nil)
+			c.client, err = container.NewClient(c.name, identity, options)
 		}
 	}
 
@@ -81,6 +84,20 @@ func OpenContainer(address, connectionString string, hosts tokenhosts.List) (*Co
 	}
 
 	return c, nil
+}
+
+// apiVersion is the version of Blob storage's API that requests ask for. A server rejects a version that it does not
+// know, and the SDK's default can be ahead of the latest Azurite: azblob 1.8.4 sends 2026-12-06, and Azurite 3.38 knows
+// 2026-10-06.
+const apiVersion = "2026-06-06"
+
+// pinAPIVersion is a policy that sets [apiVersion]. The SDK's option APIVersion does not work with azblob.
+type pinAPIVersion struct{}
+
+func (pinAPIVersion) Do(request *policy.Request) (*http.Response, error) {
+	// The SDK sets the header in lower case, so Header.Set would add a second one.
+	request.Raw().Header["x-ms-version"] = []string{apiVersion}
+	return request.Next()
 }
 
 // explain returns a [problem.Error] for a failed request.

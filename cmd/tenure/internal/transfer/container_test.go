@@ -24,6 +24,25 @@ func TestContainer_ErrorsOmitSASToken(t *testing.T) {
 	require.NotContains(t, err.Error(), "c2VjcmV0")
 }
 
+// An upgrade of the SDK must not lock out servers that do not know its version of the API yet.
+func TestContainer_PinsAPIVersion(t *testing.T) {
+	t.Parallel()
+
+	versions := make(chan []string, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		versions <- r.Header.Values("X-Ms-Version")
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer server.Close()
+
+	c, err := OpenContainer(server.URL+"/checkpoints?sv=1&sig=c2VjcmV0", "", nil)
+	require.NoError(t, err)
+
+	_, err = c.Read(t.Context(), tenure.NewGroup("orders", "billing"))
+	require.Error(t, err)
+	require.Equal(t, []string{apiVersion}, <-versions)
+}
+
 // Other users of the machine see the arguments of commands, so the SAS token can be in the environment.
 func TestContainer_SASTokenFromConnectionString(t *testing.T) {
 	t.Parallel()
