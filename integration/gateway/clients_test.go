@@ -105,7 +105,9 @@ func buildJava(project string, sources ...string) ([]string, error) {
 			return err
 		}
 
-		args := []string{"-proc:none", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes")}
+		args := []string{
+			"--release", "25", "-proc:none", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes"),
+		}
 		for _, source := range sources {
 			args = append(args, filepath.Join(project, source))
 		}
