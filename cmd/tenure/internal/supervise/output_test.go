@@ -56,12 +56,6 @@ func TestOutput_JSON(t *testing.T) {
 	o.copying.Wait()
 	o.Close()
 
-	// Go 1.26 escapes the replacement character, and Go 1.27 does not.
-	lines := printed.lines()
-	require.Len(t, lines, 8)
-	require.JSONEq(t, `{"partition":"eu","msg":"\ufffd"}`, lines[7])
-	require.NotContains(t, lines[7], "\xff")
-
 	require.Equal(t, []string{
 		`{"partition":"eu","level":"info","msg":"hello"}` + "\n",
 		`{"partition":"eu"}` + "\n",
@@ -70,7 +64,8 @@ func TestOutput_JSON(t *testing.T) {
 		`{"partition":"eu","msg":"{broken"}` + "\n",
 		`{"partition":"eu","msg":"[1]"}` + "\n",
 		`{"partition":"eu","msg":""}` + "\n",
-	}, lines[:7])
+		`{"partition":"eu","msg":"` + "\ufffd" + `"}` + "\n",
+	}, printed.lines())
 }
 
 func TestOutput_Colors(t *testing.T) {
