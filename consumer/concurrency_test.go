@@ -28,7 +28,7 @@ func TestConcurrency_StallLimitAppliesToEachCall(t *testing.T) {
 			}
 			pass(100 * time.Millisecond)
 			return w.record(ctx, []event{e})
-		}), options{Concurrency: 4, Options: balancer.Options{StallLimit: 3 * time.Second}})
+		}), options{Concurrency: 4, StallLimit: 3 * time.Second})
 		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 399 })
 		require.EqualValues(t, 2, tries.Load())
 		require.ElementsMatch(t, upTo(400), w.handled(), "no other call is repeated")

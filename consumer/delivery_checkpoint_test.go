@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
@@ -61,7 +60,7 @@ func TestCheckpoint_UnacknowledgedOneDoesNotCount(t *testing.T) {
 				// The checkpoint at 15 s covers 70 events, and the next one would cover 140.
 				s, _ := steady(72*time.Millisecond, keys(50))
 				p := w.start(s, w.repeatsAtMost(100), options{
-					CheckpointCount: 100, Concurrency: concurrency, Options: balancer.Options{LeaseTTL: time.Minute},
+					CheckpointCount: 100, Concurrency: concurrency, LeaseTTL: time.Minute,
 				})
 				pass(15100 * time.Millisecond)
 				require.EqualValues(t, 69, w.checkpoint().SequenceNumber)

@@ -251,8 +251,7 @@ func TestRetries_CountStalledCall(t *testing.T) {
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
 			var attempts atomic.Int64
-			o := options{SkipAfter: 2, Concurrency: test.concurrency}
-			o.StallLimit = 3 * time.Second
+			o := options{SkipAfter: 2, Concurrency: test.concurrency, StallLimit: 3 * time.Second}
 			w.start(backlog(20), w.hangsAt(5, test.size, context.Canceled, &attempts).OnSkip(
 				func(_ context.Context, _ event, cause error) error {
 					assert.ErrorIs(t, cause, balancer.ErrStalled)
@@ -275,8 +274,7 @@ func TestRetries_RepeatStalledEventIfNotSkipped(t *testing.T) {
 		subtest(t, name, func(t *testing.T, w *world) {
 			var attempts atomic.Int64
 			onSkip := func(context.Context, event, error) error { return test.onSkip }
-			o := options{SkipAfter: 1}
-			o.StallLimit = 3 * time.Second
+			o := options{SkipAfter: 1, StallLimit: 3 * time.Second}
 			w.start(backlog(2), w.hangsAt(0, 1, test.call, &attempts).OnSkip(onSkip), o)
 			w.await("the event is retried", func() bool { return attempts.Load() >= 3 })
 			require.Empty(t, w.skipped())
@@ -383,8 +381,7 @@ func TestSkip_OperatorCanSkipBlockingEvent(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []int64{0, 7} {
 		subtest(t, strconv.FormatInt(bad, 10), func(t *testing.T, w *world) {
-			o := options{}
-			o.CheckpointInterval = time.Hour
+			o := options{CheckpointInterval: time.Hour}
 			w.start(backlog(10), w.each(failsAt(errBroken, bad)), o)
 			pass(5 * time.Second)
 			require.NotEmpty(t, w.Value(keyOf("checkpoint", "0")))

@@ -26,10 +26,7 @@ func (o outage) err() error {
 
 // options has a check that notices the outage, and skips an event after its first attempt.
 func (o outage) options() options {
-	result := options{SkipAfter: 1}
-	result.Check = func(context.Context) error { return o.err() }
-
-	return result
+	return options{SkipAfter: 1, Check: func(context.Context) error { return o.err() }}
 }
 
 // requireNoSkips waits until the first 20 events are covered, which must all be handled.

@@ -120,7 +120,7 @@ func TestDrain_TimeoutKeepsEarlierWork(t *testing.T) {
 				return nil
 			})
 			owner := w.start(backlog(50), blocksAtSeven,
-				options{Options: balancer.Options{DrainTimeout: time.Second, CheckpointInterval: time.Hour}})
+				options{DrainTimeout: time.Second, CheckpointInterval: time.Hour})
 			pass(3 * time.Second)
 
 			// The owner is stopped, and its drain times out. Eventually the call returns nil.

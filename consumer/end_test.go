@@ -324,7 +324,7 @@ func TestRunToEnd_FailsIfDrainTimesOutBeforeEnd(t *testing.T) {
 func TestRunToEnd_WarnsOfPartitionsWithoutOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := consumertest.NewStream[int64](group, 4)
-		small := w.newNightly(s, w.each(nil), options{Options: balancer.Options{Capacity: 2}})
+		small := w.newNightly(s, w.each(nil), options{Capacity: 2})
 
 		require.ErrorContains(t, <-w.callRunToEnd(small), "partitions had no owner: 2")
 		require.Len(t, w.logged("waiting for partitions that have no owner"), 1)

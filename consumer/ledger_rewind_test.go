@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	marks "github.com/tenure-go/tenure/internal/record/ledger"
 	"github.com/tenure-go/tenure/internal/record/seqset"
@@ -423,7 +422,7 @@ func TestLedger_AppliedEventsDoNotExpire(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		s := newTopic("a", 0, 19)
-		first := w.start(s, db.handler(), options{Options: balancer.Options{CheckpointInterval: time.Hour}})
+		first := w.start(s, db.handler(), options{CheckpointInterval: time.Hour})
 		db.awaitAll(20)
 		first.crash()
 

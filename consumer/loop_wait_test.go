@@ -66,7 +66,7 @@ func TestAckWait_NamesEventThatIsNotReceived(t *testing.T) {
 
 func TestAckWait_NothingIsSlowBefore(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		o := options{Options: balancer.Options{StallLimit: time.Second}}
+		o := options{StallLimit: time.Second}
 		_, call, _ := w.startLoop(backlog(100), o)
 		ack(call.receive(1)...)
 

@@ -20,7 +20,7 @@ func TestOptions_Defaults(t *testing.T) {
 	require.NotNil(t, filled.Logger)
 	filled.Logger = nil
 	require.Equal(t, Options{
-		Options:     balancer.Options{CheckpointInterval: 5 * time.Second, DrainTimeout: 25 * time.Second},
+		CheckpointInterval: 5 * time.Second, DrainTimeout: 25 * time.Second,
 		Concurrency: 1, RetryDelay: time.Second, MaxConsecutiveSkips: 10, CheckpointCount: 10_000, ReadAhead: 1000,
 		BufferBytes: 64 << 20,
 	}, filled)
@@ -76,9 +76,8 @@ func TestNew_ReportsAllProblems(t *testing.T) {
 		}
 	}
 	requireProblems(New(nil, nil, Handler[int]{}, &Options{
-		Options:     balancer.Options{DrainTimeout: -1},
-		Concurrency: -1, RetryDelay: -1, SkipAfter: -1, MaxConsecutiveSkips: -1, CheckpointCount: -1, ReadAhead: -1,
-		BufferBytes: -1,
+		DrainTimeout: -1, Concurrency: -1, RetryDelay: -1, SkipAfter: -1, MaxConsecutiveSkips: -1, CheckpointCount: -1,
+		ReadAhead: -1, BufferBytes: -1,
 	}))("stream is", "handler is", "Options.DrainTimeout is", "Options.Concurrency is", "Options.RetryDelay is",
 		"Options.SkipAfter is", "Options.MaxConsecutiveSkips is", "Options.CheckpointCount is", "Options.ReadAhead is",
 		"Options.BufferBytes is")

@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 )
 
@@ -16,7 +15,7 @@ func TestRun_ReturnsInTimeWithoutEtcd(t *testing.T) {
 	for name, disconnect := range etcdsim.Outages() {
 		subtest(t, name, func(t *testing.T, w *world) {
 			p := w.start(backlog(1000), w.each(takes(100*time.Millisecond)), options{
-				Options: balancer.Options{LeaseTTL: ttl, DrainTimeout: drainTimeout, CheckpointInterval: time.Second},
+				LeaseTTL: ttl, DrainTimeout: drainTimeout, CheckpointInterval: time.Second,
 			})
 			w.awaitHandled(1)
 

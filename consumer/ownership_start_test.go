@@ -19,7 +19,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
@@ -366,7 +365,7 @@ func TestTruncation_PausesPartition(t *testing.T) {
 		},
 		"before an event that only the ledger has": func(w *world, s *topic) {
 			db := newDatabase(w)
-			first := w.start(s, db.handler(), options{Options: balancer.Options{CheckpointInterval: time.Hour}})
+			first := w.start(s, db.handler(), options{CheckpointInterval: time.Hour})
 			db.awaitAll(100)
 			first.crash()
 			require.Less(w.t, w.checkpoint().SequenceNumber, int64(39))
@@ -417,7 +416,7 @@ func TestTruncation_IsReportedByStream(t *testing.T) {
 func TestTruncation_LogsCommandWithPrefix(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := failsAfter(20, func() error { return &consumer.TruncatedError{Last: 3} })
-		w.start(s, w.each(nil), options{Options: balancer.Options{Prefix: "/staging"}})
+		w.start(s, w.each(nil), options{Prefix: "/staging"})
 
 		const paused = "partition paused, it needs an operator"
 		w.await("the pause is logged", func() bool { return len(w.logged(paused)) > 0 })
@@ -620,7 +619,7 @@ func TestOutage_ForOneMovesItsPartitions(t *testing.T) {
 			_, err := cutOff.Source().Partitions(ctx)
 			return err
 		}
-		w.start(cutOff, w.each(nil), options{Options: balancer.Options{Check: ping}})
+		w.start(cutOff, w.each(nil), options{Check: ping})
 		w.start(newBroker(time.Now()), w.each(nil), options{})
 		pass(time.Minute)
 

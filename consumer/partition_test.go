@@ -170,8 +170,7 @@ func TestPartition_FailConsumerForgivesStall(t *testing.T) {
 			<-ctx.Done() // It waits for the shutdown that it has asked for.
 			return errBroken
 		})
-		o := options{SkipAfter: 2}
-		o.StallLimit = 10 * time.Second
+		o := options{SkipAfter: 2, StallLimit: 10 * time.Second}
 		for range 6 {
 			<-w.start(backlog(5), misconfigured, o).ended
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -343,8 +342,7 @@ func TestSlowKey_LimitIsPublished(t *testing.T) {
 // One webhook never responds.
 func TestStallLimit_CancelsNoOtherCall(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		o := options{Concurrency: 16}
-		o.StallLimit = 3 * time.Second
+		o := options{Concurrency: 16, StallLimit: 3 * time.Second}
 
 		w.start(backlog(500, keys(500)), consumer.Each(func(ctx context.Context, e event) error {
 			deadline, _ := ctx.Deadline()
@@ -377,7 +375,7 @@ func TestStallLimit_ContextReadsTrustClock(t *testing.T) {
 			suspended.Store(int64(time.Hour))
 			results <- ctx.Err()
 			return nil
-		}), options{Options: balancer.Options{StallLimit: time.Minute}})
+		}), options{StallLimit: time.Minute})
 
 		require.ErrorIs(t, <-results, context.Canceled)
 	})
@@ -396,7 +394,7 @@ func TestStallLimit_RestartsAddUpToSkip(t *testing.T) {
 
 			return nil
 		})
-		o := options{SkipAfter: 3, Options: balancer.Options{StallLimit: 2 * time.Second}}
+		o := options{SkipAfter: 3, StallLimit: 2 * time.Second}
 
 		// Each process fails its liveness probe, and is replaced.
 		for range 3 {
@@ -429,7 +427,7 @@ func TestStallLimit_AppliesToOnSkipSeparately(t *testing.T) {
 			pass(9 * time.Second)
 			return ctx.Err()
 		})
-		w.start(backlog(1), h, options{Options: balancer.Options{StallLimit: 10 * time.Second}})
+		w.start(backlog(1), h, options{StallLimit: 10 * time.Second})
 
 		w.await("the event is covered", func() bool { return w.checkpoint().SequenceNumber == 0 })
 		require.EqualValues(t, 2, calls.Load())

@@ -174,8 +174,7 @@ func TestRetries_CountStalledCallThatSucceeds(t *testing.T) {
 			}
 			return w.record(ctx, []event{e})
 		})
-		o := options{SkipAfter: 2}
-		o.StallLimit = 3 * time.Second
+		o := options{SkipAfter: 2, StallLimit: 3 * time.Second}
 		w.start(backlog(10), h, o)
 		pass(2 * time.Minute)
 

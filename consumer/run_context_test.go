@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
@@ -68,7 +67,7 @@ func TestRun_PassesValuesToProgramButNoMetadataToEtcd(t *testing.T) {
 			return tenure.Permanent(errors.New("bad JSON"))
 		})
 
-		options := &consumer.Options{Options: balancer.Options{
+		options := &consumer.Options{
 			Logger: zap.NewNop(), Driver: &driver.Config{Clock: testkit.Clock()},
 			Check: func(ctx context.Context) error {
 				look(ctx, "Check")
@@ -78,7 +77,7 @@ func TestRun_PassesValuesToProgramButNoMetadataToEtcd(t *testing.T) {
 				look(ctx, "Lag")
 				return 0, nil
 			},
-		}}
+		}
 
 		c, err := consumer.New(client, stream, handler, options)
 		require.NoError(t, err)

@@ -87,8 +87,7 @@ func TestSlowCall_IsLoggedAndPublished(t *testing.T) {
 // The stall limit cancels a call, but cannot end it.
 func TestSlowCall_StaysVisibleAfterCancellation(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		o := options{}
-		o.StallLimit = 20 * time.Second
+		o := options{StallLimit: 20 * time.Second}
 		over := make(chan struct{})
 		defer close(over)
 		w.start(backlog(1), w.each(func(int64) error {

@@ -304,7 +304,7 @@ func (r *renaming) start(name string, events int64) (_ *consumer.Consumer, stop 
 
 	core, logs := observer.New(zap.WarnLevel)
 	r.logs = logs
-	options := &consumer.Options{Options: balancer.Options{Logger: zap.New(core)}}
+	options := &consumer.Options{Logger: zap.New(core)}
 	c, err := consumer.New(r.etcd.Client(r.t), consumer.Poll(source, time.Second, read), handler, options)
 	require.NoError(r.t, err)
 

@@ -111,7 +111,7 @@ func (s *skewTest) consume() (stop func()) {
 		stream, err := eventhubs.FromConnectionString(s.hub.HubConnectionString(), "", "billing", nil)
 		require.NoError(s.t, err)
 		c, err := consumer.New(etcd, stream, s.handler(),
-			&consumer.Options{Options: balancer.Options{OwnerID: "pod-" + strconv.Itoa(i), BalanceBy: s.by}})
+			&consumer.Options{OwnerID: "pod-" + strconv.Itoa(i), BalanceBy: s.by})
 		require.NoError(s.t, err)
 		running.Go(func() {
 			defer func() { _ = stream.Close() }()

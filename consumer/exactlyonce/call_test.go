@@ -220,7 +220,7 @@ func TestStallLimit_ConsumerTerminatesDeadTransaction(t *testing.T) {
 	// The takeover needs longer than the next owner's stall limit.
 	next := w.start("next")
 	stream := w.stream(map[string][]event{"0": span(0, 9)})
-	options := consumer.Options{Options: balancer.Options{StallLimit: stallLimit}}
+	options := consumer.Options{StallLimit: stallLimit}
 	w.consume(w.startEtcd(), stream, next.db.events(100, next.apply), options, 10)
 
 	w.requireEffects(10)
@@ -240,7 +240,7 @@ func TestStallLimit_JobTerminatesDeadTransaction(t *testing.T) {
 	inStep.runUntilPaused(func() error { return takeStep(t.Context(), dead) })
 
 	// The takeover needs longer than the next owner's stall limit, and must not use the part's only attempt.
-	options := &job.Options{Options: balancer.Options{StallLimit: stallLimit}, MaxAttempts: 1}
+	options := &job.Options{StallLimit: stallLimit, MaxAttempts: 1}
 	j, err := job.New(w.startEtcd(), w.group, balancer.Fixed("eu"), w.open().steps("rows", insertTen), options)
 	require.NoError(t, err)
 

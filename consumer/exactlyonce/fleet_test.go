@@ -88,7 +88,7 @@ func TestEvents_OutageSkipsNoEvent(t *testing.T) {
 	// A consumer that skips an event after three attempts has applied its first one.
 	core, warnings := observer.New(zap.WarnLevel)
 	w.run(w.startEtcd(), stream, handler, consumer.Options{
-		Options:    balancer.Options{Logger: zap.New(core)},
+		Logger:     zap.New(core),
 		SkipAfter:  3,
 		RetryDelay: time.Millisecond,
 	})
@@ -333,7 +333,7 @@ const jobAttempts = 2
 func (w *world) runJob(ctx context.Context, etcd *clientv3.Client, handler job.Handler, parts ...string) error {
 	w.t.Helper()
 	j, err := job.New(etcd, w.group, balancer.Fixed(parts...), handler, &job.Options{
-		Options:     balancer.Options{Logger: zap.NewNop(), Capacity: 2},
+		Logger: zap.NewNop(), Capacity: 2,
 		MaxAttempts: jobAttempts,
 		RetryFailed: true,
 	})

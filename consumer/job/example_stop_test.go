@@ -29,7 +29,7 @@ func Example_stopAfterFailures() {
 
 	broken := func(context.Context, job.Part) error { return tenure.Permanent(errors.New("no template")) }
 	parts := balancer.Fixed(strings.Split("abcdefghijklmnopqrstuvwxyz", "")...)
-	options := &job.Options{Options: balancer.Options{Capacity: 1}}
+	options := &job.Options{Capacity: 1}
 
 	j, err := job.New(etcd, tenure.NewGroup("letters", "2026-05"), parts, stoppingAfter(3, stop, broken), options)
 	if err != nil {

@@ -86,14 +86,12 @@ func endlessJob(group tenure.Group, parts int) holdovertest.Program {
 
 		j, err := New(client, group, balancer.Fixed(harness.Partitions(parts)...), handler, &Options{
 			MaxAttempts: 1000,
-			Options: balancer.Options{
-				OwnerID:    ownerID,
-				LeaseTTL:   holdovertest.TTL,
-				Capacity:   3,
-				StallLimit: time.Hour,
-				Logger:     zap.NewNop(),
-				Driver:     &driver.Config{Clock: testkit.Clock(), Lock: new(identity.Lock)},
-			},
+			OwnerID:     ownerID,
+			LeaseTTL:    holdovertest.TTL,
+			Capacity:    3,
+			StallLimit:  time.Hour,
+			Logger:      zap.NewNop(),
+			Driver:      &driver.Config{Clock: testkit.Clock(), Lock: new(identity.Lock)},
 		})
 		if err != nil {
 			panic(err)

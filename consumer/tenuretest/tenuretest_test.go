@@ -257,7 +257,7 @@ func (f *fleet) serve(name string) func(context.Context, *clientv3.Client) error
 	})
 
 	return func(ctx context.Context, client *clientv3.Client) error {
-		options := &consumer.Options{Options: balancer.Options{CheckpointInterval: time.Hour, Logger: zap.NewNop()}}
+		options := &consumer.Options{CheckpointInterval: time.Hour, Logger: zap.NewNop()}
 		c, err := consumer.New(client, f.orders, handler, options)
 		if err != nil {
 			return err

@@ -57,7 +57,7 @@ func (p program) run(ctx context.Context, handler consumer.Handler[hubEvent]) er
 	}
 	defer func() { _ = stream.Close() }()
 	c, err := consumer.New(p.etcd, stream, handler, &consumer.Options{
-		Options: balancer.Options{Logger: zap.NewNop()}, Concurrency: p.concurrency, SkipAfter: p.skipAfter,
+		Logger: zap.NewNop(), Concurrency: p.concurrency, SkipAfter: p.skipAfter,
 	})
 	if err != nil {
 		return err

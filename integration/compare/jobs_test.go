@@ -68,7 +68,7 @@ func (s stage) withTenure(t *testing.T) (m measures) {
 		j, err := job.New(etcd.client, group, balancer.Fixed(ids...), job.Whole(func(context.Context, job.Part) error {
 			do()
 			return nil
-		}), &job.Options{Options: balancer.Options{Capacity: s.capacity}})
+		}), &job.Options{Capacity: s.capacity})
 		require.NoError(t, err)
 
 		defer inBackground(t, func(ctx context.Context) error {

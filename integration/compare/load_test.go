@@ -135,7 +135,7 @@ func (p busyProcess) withTenure(t *testing.T) measures {
 
 	stream := newBacklog(p.partitions)
 	c, err := consumer.New(p.etcd.client, stream, handler, &consumer.Options{
-		Options: balancer.Options{Logger: zap.NewNop(), OnEvent: countLosses},
+		Logger: zap.NewNop(), OnEvent: countLosses,
 	})
 	require.NoError(t, err)
 	defer inBackground(t, c.Run)()
@@ -324,7 +324,7 @@ func idleHeap(etcd *apart, events int64) candidate {
 		})
 
 		// With this interval, the last checkpoints are stored before awaitRest sees a second without writes.
-		options := &consumer.Options{Options: balancer.Options{CheckpointInterval: 250 * time.Millisecond}}
+		options := &consumer.Options{CheckpointInterval: 250 * time.Millisecond}
 		source := consumer.Source{Group: newLoadGroup(), Partitions: balancer.Fixed(harness.Partitions(partitions)...)}
 		stream := consumer.Poll(source, time.Minute, fetch)
 		before := heldHeap()

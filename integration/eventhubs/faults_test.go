@@ -134,7 +134,7 @@ func TestEventHubs_HandlerFailureLosesNothing(t *testing.T) {
 	a := s.join("a", program{
 		latest: true,
 		options: consumer.Options{
-			Options: balancer.Options{CheckpointInterval: time.Hour, OnEvent: failed.record},
+			CheckpointInterval: time.Hour, OnEvent: failed.record,
 		},
 		handle: func(_ context.Context, event hubEvent) error {
 			if (event.SequenceNumber == 5 || event.SequenceNumber == 8) && fails.Load() {
@@ -226,7 +226,7 @@ func TestEventHubs_ReportsRejectedStartOffset(t *testing.T) {
 	}))
 	failed := newFailureRecorder()
 	a := s.join("a", program{retries: &noRetries, options: consumer.Options{
-		Options: balancer.Options{OnEvent: failed.record},
+		OnEvent: failed.record,
 	}})
 	err := failed.await(t, eventhubs.ErrStartRefused)
 	group := record.FoldGroup(s.group()).String()
@@ -248,7 +248,7 @@ func TestEventHubs_RecoversFromStolenLink(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	failed := newFailureRecorder()
 	a := s.join("a", program{options: consumer.Options{
-		Options: balancer.Options{CheckpointInterval: time.Hour, OnEvent: failed.record},
+		CheckpointInterval: time.Hour, OnEvent: failed.record,
 	}})
 	s.awaitAll()
 	other, err := s.client("other", quickRetries).NewPartitionClient("1", &azeventhubs.PartitionClientOptions{
@@ -328,7 +328,7 @@ func TestEventHubs_StopsWhenDisconnectedFromEtcd(t *testing.T) {
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
 	a := s.join("a", program{
 		endpoints: []string{"http://" + proxy.Addr()},
-		options:   consumer.Options{Options: balancer.Options{LeaseTTL: expiringTTL}},
+		options:   consumer.Options{LeaseTTL: expiringTTL},
 	})
 	s.awaitShares(map[string]int{"a": 4})
 	b := s.join("b", program{})

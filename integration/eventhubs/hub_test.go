@@ -423,7 +423,7 @@ func TestEventHubs_DiscoversNewPartitions(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 200})
 	a := s.join("a", program{options: consumer.Options{
-		Options: balancer.Options{SourceInterval: 100 * time.Millisecond},
+		SourceInterval: 100 * time.Millisecond,
 	}})
 	s.awaitAll()
 	s.hub.Grow(5)

@@ -18,7 +18,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/member"
@@ -64,7 +63,7 @@ func runKeyConsumer(failing string) error {
 		fmt.Println(int64(now), event.Partition.ID, event.Value.SequenceNumber)
 		return nil
 	}), &consumer.Options{
-		Options:         balancer.Options{OwnerID: os.Getenv("OWNER"), LeaseTTL: ttl},
+		OwnerID: os.Getenv("OWNER"), LeaseTTL: ttl,
 		Concurrency:     16,
 		CheckpointCount: 1000, // which limits what a crash repeats
 	})

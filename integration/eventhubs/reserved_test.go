@@ -15,7 +15,6 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/consumertest"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
@@ -250,7 +249,7 @@ func testPeekAndReset(t *testing.T, s *hubTest, hub *reservedHub) {
 func testStolenLink(t *testing.T, s *hubTest, hub *reservedHub) {
 	t.Helper()
 	failed := newFailureRecorder()
-	a := s.join("a", program{options: consumer.Options{Options: balancer.Options{OnEvent: failed.record}}})
+	a := s.join("a", program{options: consumer.Options{OnEvent: failed.record}})
 	hub.awaitAll(s)
 	other, err := s.client("other", quickRetries).NewPartitionClient("1", &azeventhubs.PartitionClientOptions{
 		StartPosition: fromEarliest.Default, OwnerLevel: new(int64(1 << 40)),

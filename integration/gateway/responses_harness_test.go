@@ -18,7 +18,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/runtime"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/service"
@@ -155,7 +154,7 @@ func (a account) send(t *testing.T, request string, headers []string) shape {
 	})
 
 	client, err := service.NewClientFromConnectionString(a.connection, &service.ClientOptions{
-		ClientOptions: azcore.ClientOptions{PerCallPolicies: []policy.Policy{replace}},
+		PerCallPolicies: []policy.Policy{replace},
 	})
 	require.NoError(t, err)
 

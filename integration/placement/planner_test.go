@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
@@ -26,7 +25,7 @@ func TestPlanner_IsReplacedQuickly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulateFleet(t, 1, []int{12}, func(t *testing.T, f *fleet) {
-				patient := release{Options: balancer.Options{LeaseTTL: time.Minute}}
+				patient := release{LeaseTTL: time.Minute}
 				f.startAll(4, 0, patient)
 				f.wait(time.Second)
 				f.requireEven("after the start")

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/tenure-go/tenure/balancer"
 )
 
 // Each step of a rollout moves only what it must: the new pod's share when it joins, and the old pod's when it leaves.
@@ -71,7 +69,7 @@ func TestRollout_BadReleaseStopsAtFirstPod(t *testing.T) {
 func TestRollout_WithGraceMovesNoPartition(t *testing.T) {
 	simulateFleet(t, rand.Uint64(), []int{12}, func(t *testing.T, f *fleet) {
 		static := func(name string) release {
-			return release{Options: balancer.Options{OwnerID: name, Grace: time.Minute}}
+			return release{OwnerID: name, Grace: time.Minute}
 		}
 
 		pods := []*pod{f.start(static("a")), f.start(static("b")), f.start(static("c"))}

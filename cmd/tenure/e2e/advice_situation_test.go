@@ -161,9 +161,9 @@ func (s *situation) consume(handle func(context.Context, consumer.Event[string])
 
 	source := consumer.Source{Group: tenure.NewGroup("orders", "billing"), Partitions: balancer.Fixed(s.fleet.ids...)}
 	c, err := consumer.New(s.records.client, consumer.Poll(source, 50*time.Millisecond, fetch), consumer.Each(handle),
-		&consumer.Options{Options: balancer.Options{
+		&consumer.Options{
 			Logger: zap.NewNop(), OwnerID: "a", CheckpointInterval: 20 * time.Millisecond, DrainTimeout: s.drainTimeout,
-		}})
+		})
 	require.NoError(s.t, err)
 
 	var running sync.WaitGroup

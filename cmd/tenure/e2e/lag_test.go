@@ -46,7 +46,7 @@ func startStuck(t *testing.T, f *fleet) (stop func()) {
 	source := consumer.Source{Group: tenure.NewGroup("redis", "orders"), Partitions: balancer.Fixed("0", "1")}
 	stream := consumer.Poll(source, 50*time.Millisecond, fetch)
 	c, err := consumer.New(etcdtest.NewClient(t, strings.Split(f.endpoints, ",")), stream, consumer.Each(handle),
-		&consumer.Options{Options: balancer.Options{Logger: zap.NewNop(), OwnerID: "pod-1", Lag: lag}})
+		&consumer.Options{Logger: zap.NewNop(), OwnerID: "pod-1", Lag: lag})
 	require.NoError(t, err)
 
 	ctx, cancel := context.WithCancel(t.Context())

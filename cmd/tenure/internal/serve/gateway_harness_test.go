@@ -86,8 +86,7 @@ func realFleet(t *testing.T) *fleet {
 func simulate(t *testing.T, test func(*fleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		// Since Go 1.27, net/http lingers for 500 ms before it closes a connection with an unread request. The bubble must
-		// outlast that.
+		// net/http lingers for 500 ms before it closes a connection with an unread request. The bubble must outlast that.
 		t.Cleanup(func() { pass(time.Second) })
 
 		etcd := etcdsim.New(t, 1)
@@ -260,9 +259,9 @@ func (p *program) another(owner, key string) *program {
 	credential, err := container.NewSharedKeyCredential(BlobAccount, base64.StdEncoding.EncodeToString([]byte(key)))
 	require.NoError(p, err)
 	next.blobs, err = container.NewClientWithSharedKeyCredential("http://gateway/tenure/checkpoints", credential,
-		&container.ClientOptions{ClientOptions: azcore.ClientOptions{
+		&container.ClientOptions{
 			Transport: &next, Retry: policy.RetryOptions{MaxRetries: -1}, PerCallPolicies: []policy.Policy{rewrite{}},
-		}})
+		})
 	require.NoError(p, err)
 	next.store, err = sdkstore.NewBlobStore(next.blobs, nil)
 	require.NoError(p, err)
