@@ -20,7 +20,6 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -52,7 +51,7 @@ func run(ctx context.Context, connectionString string) error {
 
 	// An event waits for the end of its file, and then for the disk.
 	c, err := consumer.New(etcd, stream, consumer.Loop(filePeriod+time.Minute, archive), &consumer.Options{
-		Options: balancer.Options{Check: stream.Ping},
+		Check: stream.Ping,
 	})
 	if err != nil {
 		return err

@@ -88,7 +88,7 @@ func consume(ctx context.Context, etcd *clientv3.Client, pool *pgxpool.Pool, way
 	}
 
 	source := consumer.Source{Group: tenure.NewGroup("payments", way), Partitions: balancer.Fixed("0")}
-	options := &consumer.Options{Options: balancer.Options{Check: pool.Ping}}
+	options := &consumer.Options{Check: pool.Ping}
 
 	c, err := consumer.New(etcd, consumer.Poll(source, time.Second, fetch), handler, options)
 	if err != nil {

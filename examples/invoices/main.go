@@ -64,7 +64,7 @@ func run(ctx context.Context) error {
 	}
 	month := tenure.NewGroup("invoices", "2026-05") // another month is another job
 	invoices, err := job.New(etcd, month, balancer.Fixed("DE", "FR", "JP"), exactlyonce.Steps(db, "invoices", write),
-		&job.Options{Options: balancer.Options{Check: pool.Ping, Logger: zap.Must(zap.NewProduction())}})
+		&job.Options{Check: pool.Ping, Logger: zap.Must(zap.NewProduction())})
 	if err != nil {
 		return err
 	}

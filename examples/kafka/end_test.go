@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/examples/kafka/kafkastream"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -81,7 +80,7 @@ func (p *play) runToEnd() map[string][]string {
 	})
 
 	etcd := etcdtest.NewClient(p.t, etcdtest.Shared())
-	c, err := consumer.New(etcd, stream, handler, &consumer.Options{Options: balancer.Options{Prefix: "/" + p.topic}})
+	c, err := consumer.New(etcd, stream, handler, &consumer.Options{Prefix: "/" + p.topic})
 	require.NoError(p.t, err)
 
 	ctx, cancel := context.WithTimeout(p.t.Context(), patience)

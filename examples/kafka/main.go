@@ -34,7 +34,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/exactlyonce"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -105,7 +104,7 @@ func consume(ctx context.Context, etcd *clientv3.Client, topic *kafkastream.Stre
 
 	handler := exactlyonce.Events(db, 100, 5*time.Millisecond, insert)
 	c, err := consumer.New(etcd, topic, handler, &consumer.Options{
-		Options:     balancer.Options{Check: pool.Ping},
+		Check:       pool.Ping,
 		Concurrency: 16, // Records with the same key stay in order.
 	})
 	if err != nil {

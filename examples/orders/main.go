@@ -18,7 +18,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/consumer/exactlyonce"
@@ -70,7 +69,7 @@ func run(ctx context.Context) error {
 	handler := exactlyonce.Events(db, 100, 5*time.Millisecond, insert)
 	check := func(ctx context.Context) error { return errors.Join(pool.Ping(ctx), hub.Ping(ctx)) }
 	c, err := consumer.New(etcd, hub, handler, &consumer.Options{
-		Options:     balancer.Options{Check: check},
+		Check:       check,
 		Concurrency: 16, // Events with the same partition key stay in order.
 	})
 	if err != nil {

@@ -41,7 +41,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/exactlyonce"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -82,7 +81,7 @@ func run(ctx context.Context) error {
 	handler := exactlyonce.Events(db, 100, 5*time.Millisecond, deliver)
 
 	c, err := consumer.New(etcd, newOutbox(pool), handler, &consumer.Options{
-		Options: balancer.Options{Check: pool.Ping},
+		Check: pool.Ping,
 	})
 	if err != nil {
 		return err

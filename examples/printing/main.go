@@ -15,7 +15,6 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -44,7 +43,7 @@ func run(ctx context.Context, connectionString string) error {
 	defer func() { _ = etcd.Close() }()
 
 	c, err := consumer.New(etcd, stream, consumer.Each(show), &consumer.Options{
-		Options: balancer.Options{Check: stream.Ping},
+		Check: stream.Ping,
 	})
 	if err != nil {
 		return err

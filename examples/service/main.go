@@ -65,7 +65,7 @@ func run(ctx context.Context) error {
 	}
 	stream := consumer.Poll(source, time.Second, fetch)
 	c, err := consumer.New(etcd, stream, consumer.Each(handle), &consumer.Options{
-		Options: balancer.Options{Check: check},
+		Check: check,
 	})
 	if err != nil {
 		return err

@@ -26,7 +26,6 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/eventhubs"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -80,7 +79,7 @@ func run(ctx context.Context, connectionString, url string) error {
 	defer stop()
 
 	c, err := consumer.New(etcd, stream, consumer.Loop(ackWait, p.feed), &consumer.Options{
-		Options: balancer.Options{Check: stream.Ping},
+		Check: stream.Ping,
 	})
 	if err != nil {
 		return err
