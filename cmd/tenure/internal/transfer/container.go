@@ -97,7 +97,7 @@ type pinAPIVersion struct{}
 func (pinAPIVersion) Do(request *policy.Request) (*http.Response, error) {
 	// The SDK sets the header in lower case, so Header.Set would add a second one.
 	request.Raw().Header["x-ms-version"] = []string{apiVersion}
-	return request.Next()
+	return request.Next() //nolint:wrapcheck // The error is the SDK's own, on its way back to the SDK.
 }
 
 // explain returns a [problem.Error] for a failed request.
