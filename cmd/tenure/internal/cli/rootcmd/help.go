@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 const environmentHelp = `Every global flag except --dev can be set through an environment variable: TENURE_ENDPOINTS
@@ -63,7 +64,21 @@ func helpTopics() []*cobra.Command {
 func configureHelp(root *cobra.Command) {
 	root.SetUsageTemplate(usageTemplate(root.UsageTemplate()))
 	root.SetHelpTemplate("{{if .HasParent}}" + root.HelpTemplate() + "{{else}}" + rootHelpTemplate + "{{end}}")
+
+	printHelp := root.HelpFunc()
+	root.SetHelpFunc(func(command *cobra.Command, args []string) {
+		command.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+			if flag.Value.Type() == "bool" {
+				flag.Value = plainSwitch{flag.Value}
+			}
+		})
+
+		printHelp(command, args)
+	})
 }
+
+// plainSwitch hides the method by which pflag recognizes a switch. It would print "[=true|false]" after each.
+type plainSwitch struct{ pflag.Value }
 
 // usageTemplate adapts cobra's template. It wraps the flags, and leaves the global ones to the help of the root
 // command, because they would outnumber a subcommand's own.
