@@ -1,12 +1,10 @@
 package e2e
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"os"
 	"os/exec"
-	osignal "os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -123,32 +121,5 @@ func TestDev_ExitsWithBlockedOutput(t *testing.T) {
 		require.NoError(t, err)
 	case <-time.After(time.Minute):
 		require.FailNow(t, "the command has not ended")
-	}
-}
-
-// Container images use different stop signals. Each of them triggers a graceful shutdown.
-func TestSignals_GracefulShutdown(t *testing.T) {
-	t.Parallel()
-	for _, signal := range []syscall.Signal{
-		syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGWINCH,
-	} {
-		if osignal.Ignored(signal) {
-			continue // Under nohup, the command ignores SIGHUP too.
-		}
-		process := testkit.Command(os.Args[0])
-		process.Env = append(os.Environ(), "TENURE_TEST_AS_WAITER=1")
-		process.SysProcAttr.Setsid = true // With a terminal, SIGWINCH has another meaning.
-		stdout, err := process.StdoutPipe()
-		require.NoError(t, err)
-		require.NoError(t, process.Start())
-		lines := bufio.NewReader(stdout)
-		_, err = lines.ReadString('\n')
-		require.NoError(t, err)
-		require.NoError(t, process.Process.Signal(signal))
-		line, err := lines.ReadString('\n')
-		require.NoError(t, err, signal)
-		require.Equal(t, "ending\n", line, signal)
-		require.NoError(t, process.Process.Kill())
-		_ = process.Wait() // It was killed.
 	}
 }

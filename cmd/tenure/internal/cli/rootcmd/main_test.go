@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	osignal "os/signal"
 	"syscall"
 	"testing"
 	"time"
@@ -75,4 +76,31 @@ func TestSignals_SecondExitsImmediately(t *testing.T) {
 	}
 	require.Greater(t, time.Since(first), duplicateWindow, "a duplicate does not count as the second signal")
 	require.Equal(t, cli.ExitBySignal+int(syscall.SIGTERM), process.ProcessState.ExitCode())
+}
+
+// Container images use different stop signals. Each of them triggers a graceful shutdown.
+func TestSignals_GracefulShutdown(t *testing.T) {
+	t.Parallel()
+	for _, signal := range []syscall.Signal{
+		syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGWINCH,
+	} {
+		if osignal.Ignored(signal) {
+			continue // Under nohup, the command ignores SIGHUP too.
+		}
+		process := testkit.Command(os.Args[0])
+		process.Env = append(os.Environ(), "TENURE_TEST_AS_WAITER=1")
+		process.SysProcAttr.Setsid = true // With a terminal, SIGWINCH has another meaning.
+		stdout, err := process.StdoutPipe()
+		require.NoError(t, err)
+		require.NoError(t, process.Start())
+		lines := bufio.NewReader(stdout)
+		_, err = lines.ReadString('\n')
+		require.NoError(t, err)
+		require.NoError(t, process.Process.Signal(signal))
+		line, err := lines.ReadString('\n')
+		require.NoError(t, err, signal)
+		require.Equal(t, "ending\n", line, signal)
+		require.NoError(t, process.Process.Kill())
+		_ = process.Wait() // It was killed.
+	}
 }
