@@ -23,9 +23,20 @@ import (
 //     write in flight.
 //  3. etcd applies or rejects [write.transaction].
 //  4. [write.outcomeOf] turns etcd's response into the caller's error (checkpoint_outcome.go).
+//
+// A checkpoint is sent even if the lease can no longer be trusted, and etcd decides. If the store rejected it, the
+// event that a handler was just finishing would be repeated.
 
 // transaction returns the transaction that writes a fenced checkpoint. Its two compares reject the two kinds of late
 // checkpoint.
+//
+// Fewer compares would be faster, but each way to save them has a flaw:
+//
+//   - If one record stood for all checkpoints of a group, or all fences of a member, every other client would have to
+//     update it too. After an operator has taken a partition with etcdctl, its former owner could still write.
+//   - If each claim rewrote the checkpoint, so that the second compare alone is the fence, claims would take almost
+//     twice as long.
+//   - One compare over the range of all ownerships makes etcd read all of them, and does not detect a deletion.
 func (w *write) transaction(limits *txn.Limits) txn.Cond {
 	claim := w.claim
 

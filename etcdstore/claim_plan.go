@@ -17,6 +17,9 @@ type claimRequest struct {
 //	claimReplaceReleased | put                 | put       | lose
 //	claimRenew           | put                 | put       | lose
 //	claimConfirm         | keep                | put       | lose
+//
+// claimReplace does not accept "no record", although that would save a request when the record is gone. A late copy of
+// such a claim would succeed after the partition has been released.
 type claimKind int
 
 const (

@@ -15,6 +15,9 @@ const CleanupGrace = 2 * time.Second
 // Programs typically make such a call after their context is canceled, and the call itself may cancel it.
 //
 // Extensions add up, so only the outermost function of a call may use it, and must pass the result to the others.
+//
+// Ignoring the cancellation altogether would keep a program from stopping while etcd is unreachable. Nor can a call
+// continue only if it has canceled ctx itself: ctx may be derived from the claim's context, so the call cannot tell.
 func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 	extended := context.WithoutCancel(ctx)
 

@@ -46,6 +46,9 @@ const (
 func NewBackoff() *retry.Backoff { return retry.NewBackoff(minBackoff, maxBackoff) }
 
 // Client sends requests to etcd. It is safe for concurrent use.
+//
+// It uses the KV of etcd's client, although raw gRPC calls would take less CPU time. A program that wraps the KV, as
+// package namespace does, would otherwise write other keys than it reads.
 type Client struct {
 	Limits Limits
 

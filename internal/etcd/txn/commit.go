@@ -20,6 +20,9 @@ const MaxRequestsInFlight = 5
 //
 // Compares nearly always succeed, so it first optimistically merges the Conds into flat transactions without an Else,
 // which etcd stores and applies faster. If a merged transaction fails, its Conds are resent as nested transactions.
+//
+// Sending only nested transactions would be simpler, but roughly halves the rate of checkpoints when there are many
+// callers.
 func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 	results := make([]Result, len(conds))
 	switch len(conds) {
