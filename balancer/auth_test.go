@@ -223,7 +223,7 @@ func (g *passwordGroup) leave() error {
 // passwordCounter counts the passwords that clients have written to their connections.
 //
 // etcd's own count of authentications would not do. On a busy machine, an authentication can take over a second. Its
-// client then probes the nodes with authentications of no user, which cost no password check (decision 128).
+// client then probes the nodes with authentications of no user, which cost no password check.
 type passwordCounter struct {
 	sent atomic.Int64
 }

@@ -50,6 +50,8 @@ const (
 // The read that confirms a renewal waits for all writes that etcd has accepted. If a whole fleet sent all its claims to
 // a slow etcd, its renewals would be late, and it would have to claim everything again under new leases. So each batch
 // grows or shrinks by as much as the previous request was faster or slower than it should be.
+//
+// Longer timeouts or a second connection for renewals would not help, because the queue is in etcd.
 func (p *claimPacing) nextBatch(due []claim, assigned int, ttl, latency time.Duration) []claim {
 	growth := float64(ttl/batchesPerTTL) / float64(max(latency, time.Microsecond))
 	affordable := growth * float64(max(p.lastSize, minBatch))

@@ -79,6 +79,8 @@ spec:
             - --data-dir=/var/lib/etcd/data
             # etcd reads this flag only if its volume is empty. Without etcd-bootstrap.yaml, the variable is not replaced,
             # and such a node exits with "error setting up initial cluster": see docs/runbooks/etcd-node-lost.md.
+            # A permanent value would be unsafe with either --initial-cluster-state. With "new", two empty nodes form an
+            # empty cluster. With "existing", an empty node can elect one that lacks acknowledged writes.
             - --initial-cluster=$(INITIAL_CLUSTER)
             - --initial-cluster-token=tenure
             - --initial-advertise-peer-urls=https://$(POD_NAME).etcd:2380

@@ -7,6 +7,9 @@ import (
 
 // Lease TTLs follow from etcd's timing. etcd does not report its election timeout, but the shortest TTL that it grants
 // is at least 1.4 times as long.
+//
+// The default follows that timing, because a TTL that is long enough for every etcd would slow the recovery from each
+// crash on those with a short election timeout.
 
 // MinLeaseTTL is the default TTL on an etcd with an election timeout of up to 1.3 s.
 const MinLeaseTTL = 10 * time.Second

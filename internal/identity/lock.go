@@ -15,6 +15,10 @@ import (
 // machine's boot ID and of the file's device and inode. A copy, or another file under that name, therefore proves
 // nothing, and this package never modifies or deletes it. Without the original file, and on systems other than Linux, a
 // process's state is unknown.
+//
+// An abstract Unix socket would be released in the same way, but leaves nothing behind that shows on which machine the
+// process ran. The boot ID cannot show that either, because virtual machines that are cloned from a memory snapshot
+// share it. A process on one clone would then revoke the leases of live members on the others.
 
 // Lock shows that a process is alive. A nil or zero Lock has no name and no file, so it shows nothing.
 type Lock struct {

@@ -12,7 +12,8 @@ import (
 	"github.com/tenure-go/tenure/internal/defaults"
 )
 
-// The targets limit the outcome. They can be met without some mechanisms of decision 110, which have unit tests.
+// The targets limit the outcome. They can be met without some of the mechanisms that spare a small etcd, so those have
+// unit tests.
 func TestRecovery_MeetsTargets(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // The medians take dozens of runs with a large fleet.
 	t.Parallel()

@@ -34,6 +34,10 @@ const (
 	// authKeepAliveTimeout replaces keepAliveTimeout for clients with a password. An etcd that is busy checking passwords
 	// responds to pings late, by up to a third of the time for the whole backlog, and closing the connection loses the
 	// authentication.
+	//
+	// gRPC also makes it the socket's TCP_USER_TIMEOUT, so a connection that a NAT has silently forgotten costs the
+	// lease. But with a short one, a brief network outage closes all connections, and the whole fleet authenticates
+	// again.
 	authKeepAliveTimeout = 40 * time.Second
 
 	// authTimeout is the minimum dial timeout for a member with a password, which retries anyway. It is long because a

@@ -21,8 +21,15 @@ import (
 // a process that can reach only the wrong cluster would otherwise spend its CPU on handshakes.
 const redialDelay = 250 * time.Millisecond
 
-// pin ties a client to one etcd cluster (decision 121). A response from another cluster never reaches the caller, who
-// sees a lost connection instead. The request itself may have been applied there.
+// pin ties a client to one etcd cluster. A response from another cluster never reaches the caller, who sees a lost
+// connection instead. The request itself may have been applied there.
+//
+// The pin does not move to the cluster that most endpoints lead to. If two of three nodes lose their volumes, every
+// group would start over there, while the third node still has the data. See [monitor.followSuccessor] for when it
+// moves.
+//
+// It is not part of lease.DialOptions, which knows no endpoints. It could neither ask the majority nor probe for a
+// successor there, so a wrong first response or a restore would break the program's own client for good.
 type pin struct {
 	mu        sync.Mutex
 	conn      *grpc.ClientConn // the client's own, as opposed to those of probes; nil while nothing is refused

@@ -35,7 +35,7 @@ const (
 )
 
 // probe finds out why an endpoint has not served the client. It returns a fix only with proof that the TLS settings are
-// wrong, because that ends a new process, and fails the liveness of a running one (decision 114).
+// wrong, because that ends a new process, and fails the liveness of a running one.
 func (c *Connection) probe(ctx context.Context, endpoint string) (reason, do string) {
 	if reason, ok := c.tooSmall.Load(endpoint); ok {
 		return fmt.Sprint(reason), ""

@@ -24,7 +24,10 @@ import (
 // So a node that has done that once is a suspect, and loses its turn. gRPC asks for a request's credentials after it
 // has picked a connection, and before it sends anything. If that leads to a suspect, we fail the request there and
 // repeat it, and gRPC picks the next connection. That needs no balancer of our own, and leaves the client's endpoints
-// and connections as they are (decision 128).
+// and connections as they are. gRPC's packages for balancers are experimental, and its built-in policies still pick a
+// sick node. Removing the endpoint would close its connection, and a broken gRPC stream costs an authentication. etcd's
+// health service ignores isolation and disks. If a later gRPC stops naming the connection to the credentials, no node
+// is skipped.
 //
 // Only a minority is skipped. If more nodes look sick, the cluster is slow or has no leader, and no node is better than
 // another.

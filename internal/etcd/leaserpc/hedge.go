@@ -19,7 +19,8 @@ const (
 const HedgeDivisor = 12
 
 // hedging tells a hung node from a slow cluster. With a hung node, one request takes far longer than recent ones did,
-// and a copy gets a quick response. In a slow cluster, copies would only add to the load (decision 113).
+// and a copy gets a quick response. In a slow cluster, copies would only add to the load. So a fixed delay would not
+// do: on an overloaded etcd all reads exceed it, and with their copies a fleet never recovers.
 type hedging struct {
 	// How long the last two reads took, or the grant before them. Both kinds wait behind the writes of all clients.
 	latest, previous atomic.Int64

@@ -107,6 +107,9 @@ func (c *Client) keepAliveOnStream(ctx context.Context, id clientv3.LeaseID) (*p
 //
 // On a new keepalive stream, it also renews a lease that cannot exist, to detect a proxy. etcd responds with a TTL of
 // 0. The gRPC proxy responds with the remaining TTL that etcd reports for such a lease, which is -1.
+//
+// etcd's member list would not be enough to detect a proxy, because endpoints can be of both kinds, and an address can
+// later lead somewhere else.
 func (c *Client) send(
 	opening context.Context, stream *keepAliveStream, id clientv3.LeaseID,
 ) (*pb.LeaseKeepAliveResponse, error) {

@@ -46,6 +46,10 @@ type keepAliveStream struct {
 // If each keeper had its own keepalive stream, a process with 150 locks behind a proxy that allows 128 gRPC streams
 // would have none left for its requests, and would lose its locks.
 //
+// One keepalive stream for all renewals would not do, because etcd processes its messages in order, and a retry could
+// not avoid a hung node. A new one for each renewal would have to detect a proxy again, and would not stay on a node
+// that responds. One lease for all locks would give them one TTL, and an operator could not revoke a single lock.
+//
 //nolint:gochecknoglobals // It stands in for a field of etcd's client, which is all that two locks have in common.
 var clients = struct {
 	sync.Mutex
