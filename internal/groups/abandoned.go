@@ -20,6 +20,17 @@ import (
 // until a member lists them again or an operator accepts their loss.
 //
 // A partition whose checkpoint is imported before any member lists it needs the same care, and so is abandoned too.
+//
+// Simpler rules fail:
+//
+//   - If abandoned partitions stayed in the list, each member's record would have to name them, and each deliberate
+//     change would page.
+//   - The planner cannot infer a drop from when a member begins to lack a partition. A slow source delays that too, and
+//     a new planner knows no history.
+//   - A warning for a group that has shrunk would miss a release that lists other partitions, and would fire for a list
+//     that shrinks every night.
+//   - If they were forgotten after some time, operators would be advised to delete the checkpoints of a zone that is
+//     still down.
 
 // ControlAbandoned is the kind of [Controls].Abandoned. Its head has no names, and a page has its number.
 const ControlAbandoned = "abandoned"

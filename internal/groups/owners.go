@@ -15,6 +15,9 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
+// The address is in each ownership, and not in the member's record. A member with a grace deletes that record before it
+// drains, and its successor may put another address under the same owner ID.
+
 // Owner is the owner of a partition. The zero value means that there is none.
 type Owner struct {
 	ID, Address string

@@ -19,6 +19,8 @@ import (
 // their lease renewals, but Owners has no lease. So it compares single keys with etcd: the planner's record, which
 // changes with each plan, and records that callers suspect to be stale. Reading all ownerships instead would overload
 // etcd when a member dies and every directory is waiting.
+//
+// Progress notifications would not do either, because etcd's gRPC proxy does not respond to requests for them.
 const (
 	// verifyInterval is the minimum time between two reads, and how long the watch may take to deliver a change that a
 	// read has found.

@@ -8,6 +8,8 @@ import (
 // Members are compared by their load relative to their share. A member above overloaded loses partitions until it is
 // down to shedTarget. A member below underloaded, which has just joined or was cordoned, gets partitions until it
 // reaches fillTarget. In between nothing moves, because loads fluctuate.
+//
+// Half that tolerance would double the moves, and relieve the busiest member by only a few percent.
 const (
 	overloaded  = 1.125
 	shedTarget  = 1.1
@@ -192,6 +194,8 @@ func (l *leveler) relieve() (moved bool) {
 
 // shed makes one change that relieves a member, and reports whether there was one. An exchange moves several
 // partitions, so it is used only while the member is overloaded, not to get down to shedTarget.
+//
+// Moves alone are not enough. With members of two sizes, a partition that needs a larger member could never get there.
 func (l *leveler) shed(m int32) bool {
 	if l.load(m, 0) > shedTarget*l.fair(m) && l.apply(l.best(m, false)) {
 		return true

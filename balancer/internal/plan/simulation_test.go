@@ -276,8 +276,8 @@ func leastLoad(events []float64, members []Candidate) float64 {
 	return max(sum/weight, slices.Max(events)/float64(heaviest))
 }
 
-// TestAssign_SimulatedStreams simulates fleets that balance by count, by load, and like the Kinesis client. It logs a
-// table. Some of its rows, with -worlds 100, are in docs/decisions/0040-the-planner-balances-arrival-rates.md.
+// TestAssign_SimulatedStreams simulates fleets that balance by count, by load, and like the Kinesis client. With -v, it
+// logs a table. Add -worlds 100 to compare changes of the planner.
 func TestAssign_SimulatedStreams(t *testing.T) {
 	t.Log("| | shared by | busiest member by the best division: mean | worst | moves an hour |")
 	for _, kind := range streams {

@@ -53,6 +53,10 @@ func Loads(arrivals []int64, members int) []int64 {
 }
 
 // Steady decides when to replace the loads that a group is planned with. Loads fluctuate, and each move costs a drain.
+//
+// If each plan used the latest loads, partitions would move with every burst, even with a threshold. The wait starts
+// over when partitions are added or removed. If it went on, a list that keeps growing would be balanced better, but
+// short bursts would move partitions again.
 type Steady struct {
 	Sustain time.Duration // how long the latest loads must have called for moves
 

@@ -17,6 +17,11 @@ import (
 //
 // That loses nothing: checkpoints stay, and a member whose source lists a partition again adds it back. Unless a source
 // has dropped them, the partitions are recorded as abandoned, see [groups.Abandoned].
+//
+// A dropped partition leaves without a delay. Each new planner would start that over, so a nightly run would never
+// remove one. The removal requires that the plan is unchanged, which is enough because members claim only what is
+// planned. If it required that no partition was claimed meanwhile, it would never succeed in a list that keeps
+// changing.
 func (p *planner) prune(ctx context.Context) error {
 	// A job keeps its parts.
 	if p.config.Finite {
@@ -158,6 +163,9 @@ func (p *planner) warnOfAbandoned(abandoned groups.Abandoned, others int) {
 //
 // Suppose that only Bob lists partition 7, and he restarts or loses his lease. If 7 left the list meanwhile,
 // directories would fail its requests, and all members would have to compare their lists twice.
+//
+// The last member to stop waits too. If members list different partitions, stopping them in turn would otherwise remove
+// live ones.
 type orphans struct {
 	waitUntil map[string]time.Time // by partition
 	joinedAt  time.Time            // when the planner's own member joined

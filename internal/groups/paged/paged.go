@@ -17,6 +17,10 @@
 //   - If a page is missing or cannot be decoded, the set is corrupt. It is never taken for a shorter one.
 //
 // [Records] decodes a set, [Reader] follows one in etcd, and [Set.Edit] computes the writes for a change.
+//
+// A single record would be rewritten for each change, and would have to fit into one request. With a key for each
+// partition, the planner would scan all of them every second. If a hash chose the page, the number of pages would have
+// to grow with the set, which rewrites all of them.
 package paged
 
 import (
