@@ -8,6 +8,10 @@
 //
 // A semaphore would not do. It cannot tell a call that computes from one that hangs, so a few hung calls would stop all
 // partitions. The gate limits only the start of calls, and cannot hold back the program's own goroutines.
+//
+// Yielding between calls is not enough, because the goroutine stays in the run queue. And the gate closes on a measured
+// delay, not on the length of that queue: handlers that wait for I/O make it long whenever their responses arrive
+// together, but leave it within microseconds.
 package admission
 
 import (

@@ -7,6 +7,9 @@ import (
 
 // fullList is the size in bytes at which the checkpoint's list stops growing. That is about 16,000 ranges. Each
 // checkpoint repeats the list, so the bytes written grow with the square of the time for which a key fails.
+//
+// Each way to write less has a price. Fewer checkpoints would break the bound of CheckpointCount, a list that omits
+// events would repeat them, and a lower limit would stop all keys sooner.
 const fullList = 64 << 10
 
 // longList is the size in bytes beyond which only failing keys may make the list grow, see [Scheduler.Held].

@@ -83,6 +83,10 @@ func (s *Scheduler[E]) Due(now time.Time) (due time.Time) {
 
 // takeOldest fills a call with the oldest events of the keys that are ready. That keeps the checkpoint's position
 // advancing, and its list short.
+//
+// Batches are not filled while other calls are idle. That would save calls, but the scheduler cannot know whether
+// batching saves time, and if it does not, latency grows a hundredfold. A program that wants few calls lowers its
+// concurrency.
 func (s *Scheduler[E]) takeOldest(c *Call[E], limit, enough int) {
 	keys := 1
 	if limit > 1 {

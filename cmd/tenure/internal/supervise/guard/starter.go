@@ -34,6 +34,10 @@ const (
 	quickFactor  = 4
 )
 
+// All workers share one guard. If each had its own, starting a thousand would keep the supervisor from renewing its
+// lease. A cgroup would also contain the processes that leave a worker's process group, but needs permissions that
+// "tenure run" does not otherwise require.
+
 // starter starts workers sequentially on a thread that lives as long as the guard, because the kernel kills a worker
 // when the thread that started it exits. The thread blocks until the worker's program is loaded, which can take a long
 // time on a slow disk. Go's garbage collector would have to wait for it, stalling all other goroutines, so the guard
