@@ -15,6 +15,10 @@ import (
 
 // A reset or a rewind can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator
 // who resubmits the skipped events would apply it twice.
+//
+// Only a success of the same event deletes a record. A checkpoint that merely passes it proves nothing, because a
+// forward reset does that too. Each run lists the records. A flag in the checkpoint would save that read, but every
+// tool that moves a checkpoint back would have to set it.
 
 // maxDeletions keeps a checkpoint within etcd's limits for a transaction, however large the batch is.
 const maxDeletions = 100

@@ -19,6 +19,12 @@ import (
 // The delivery of a [Loop] starts no goroutines that call the handler. Receive takes events from the scheduler, which
 // forgets them as if they were handled. The window (loop_window.go) then holds the checkpoint back until they are
 // acknowledged.
+//
+// The program states ackWait, because the consumer cannot infer it. A handler that keeps receiving and acknowledges
+// nothing may be writing a large file, or its destination may be down.
+//
+// Neither a skip nor a Nack waits for the acknowledgements of earlier events. Pending skips would fill the memory and
+// use up the drain, and a snapshot could pass the event meanwhile.
 
 // handOut moves up to limit events from the scheduler to the window, and returns them for Receive. It returns none if
 // that has to wait.

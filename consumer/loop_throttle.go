@@ -18,7 +18,8 @@ import "math"
 //	doubling     250 and 500
 //
 // A run that gets its first window through does not make the next one's smaller. If the destination limits requests
-// instead of events, that would only slow the loop down. Decision 125 has the measurements.
+// instead of events, that would only slow the loop down. Halving at each delay and growing slowly, as TCP does, would
+// make the recovery from an outage several times as long.
 type throttle struct {
 	state  throttleState
 	window int   // the limit at the start of the run, or 0 if it is unthrottled
@@ -72,6 +73,9 @@ func (t throttle) next(passed, size int) throttle {
 // If only one event gets a delay, the cause may be that event, as when its tenant is over a quota, and so it stays the
 // suspect. A second one shows that the cause is the load. That rule also ends a throttle that has shrunk to one event,
 // and is still refused.
+//
+// The delay of the previous run does not count as that second one. An event that always asks for a delay would then be
+// found much later.
 func (d *delivery[T]) noteDelay(nacked place) (isThrottled bool) {
 	w := &d.window
 	batch := w.failed

@@ -49,6 +49,9 @@ func (v lockValue) encode() string {
 }
 
 // recordKey returns the key of a lease's record, in the format of etcd's concurrency package.
+//
+// The key gets no prefix, so that etcd's own Mutex can share the lock. A release that changed this would have two
+// holders during its rollout.
 func recordKey(key string, id clientv3.LeaseID) string { return fmt.Sprintf("%s/%x", key, int64(id)) }
 
 // holdoverKey returns the key of a record's holdover on a lease.

@@ -12,6 +12,13 @@ import (
 // Entries are separated by spaces. Each is a sequence number, followed by comma-separated fields:
 //
 //	42,attempts=3 57,due=2026-03-01T12:34:56.789Z 60,attempts=1,stalled
+//
+// If each process counted for itself, a deployment would reset SkipAfter and forget a RetryAfter. The checkpoint is
+// fenced, is read by each claim anyway, and has no lease. The failure record would disappear with its owner, just when
+// it is needed.
+//
+// A call that kills the process is not counted. That would take a write before each call, and the call would have to
+// run alone, or the events of other partitions would be blamed too.
 
 // Retry describes one event that has failed.
 type Retry struct {

@@ -11,6 +11,8 @@ import (
 //   - The failing keys take turns, with at most one retry per RetryDelay, see [Scheduler.retryDue].
 //   - If all keys have backed off further, one is still retried every 8 s. Once a call succeeds, so are the others.
 //   - Only the oldest event uses attempts.
+//
+// A backoff of at most 8 s for every key would recover as quickly, but would multiply the failed calls.
 
 const (
 	// minFailures is the minimum number of consecutive failed calls before the machine or a dependency is suspected.

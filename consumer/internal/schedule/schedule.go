@@ -8,6 +8,12 @@
 // are computed, and that of its key. The search for the next call passes each event only once, so a call costs the
 // same however many events wait behind a failing key. The scheduler's memory is proportional to the events that it has
 // now, whatever its backlog was before.
+//
+// A failure never holds back the first call for another key, because only that call can tell many failing keys from a
+// dead dependency. So the buffer limits the number of first calls, and only retries are limited in rate.
+//
+// The events behind a failing key stay in memory. Dropping them and reading them again later would need a second
+// reader, which an event hub does not allow, and would make keys a part of the wire format.
 package schedule
 
 import (

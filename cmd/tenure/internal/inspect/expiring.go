@@ -19,7 +19,11 @@ import (
 //
 // A client that checkpoints by count may have handled all the events that expire after its last checkpoint. So the
 // partition must also be known to be behind: its checkpoint has advanced in between, it has long been stopped, or its
-// owners keep exiting. See decision 112.
+// owners keep exiting.
+//
+// Two simpler rules fail. A page for any expired event that an owner reports would miss SDK clients and dead fleets. A
+// page for a checkpoint that stays before the first event would miss a slow fleet if its hub drops events only once an
+// hour, and would fire for an idle client that checkpoints by count.
 
 const (
 	// overtakenAgainAfter is the least time between the two, and for which a stop must have lasted.

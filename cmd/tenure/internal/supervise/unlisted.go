@@ -15,8 +15,8 @@ var errUnlisted = errors.New("the part is not in this process's --partition-ids,
 
 // ownParts are the parts that the operator has given to this process. They decide which other parts a worker may get.
 //
-// A job runs every part of its list in etcd (decision 81), because another host may have listed the same inbox a moment
-// later. But any client that can write the prefix can add to that list, and most workers open their part as a file.
+// A job runs every part of its list in etcd, because another host may have listed the same inbox a moment later. But
+// any client that can write the prefix can add to that list, and most workers open their part as a file.
 type ownParts struct {
 	ids     map[string]bool
 	folders map[string]bool // see split
