@@ -69,6 +69,10 @@ func resetCommand(p *Partition, to string) shell.Line {
 // pauseIfNeeded pauses the partition if the error needs an operator, and reports whether it does. Failing would not do:
 // a truncated stream soon grows past the checkpoint again, a late event is behind the next reader, and the next attempt
 // would find nothing wrong.
+//
+// Nor can the consumer repair a truncation itself. If it moved the checkpoint back to the end of the stream, it would
+// miss the events that have arrived since. If it began a new generation, the events that have survived would be applied
+// twice.
 func (o *ownership[T]) pauseIfNeeded(cause error) bool {
 	reason := pauseReason(o.partition, cause)
 	if reason == "" {

@@ -17,6 +17,10 @@ import (
 // This file decides where a run starts. That also fixes its generation, before a ledger is opened: the generation of
 // the bounds, or else that of the checkpoint. The consumer stamps it on all events and checkpoints of the run. If the
 // stream gets another one, the run ends, and the next one starts here again.
+//
+// Each checkpoint states its generation. With one record for the whole group, members could disagree while the
+// checkpoints are being rewritten. The consumer compares it with the bounds, and not each stream, because a stream's
+// mistake in that comparison would silently lose or repeat events.
 
 // origin is where a run starts.
 type origin struct {

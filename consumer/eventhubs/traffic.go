@@ -14,6 +14,10 @@ const (
 
 // traffic tells a link with a backlog from one that has caught up. It counts the recent events, whose weight halves
 // every trafficHalfLife.
+//
+// If a link always waited for more events, it would delay each event of a quiet partition. If it never waited, a
+// backlog would cost more CPU time, and a handler that wants batches would get a burst in several calls. A single pause
+// does not end the heavy traffic, because a backlog has pauses too.
 type traffic struct {
 	recent    float64
 	decayedAt time.Time

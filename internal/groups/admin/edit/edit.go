@@ -128,6 +128,10 @@ func Blocks(since *groups.Snapshot, partition string, event int64) bool {
 //
 // Errors: [ErrNoSequenceNumber] for the stored checkpoint; another error if the partition's pause shows that last is
 // too high.
+//
+// A reset to last would not do: if the group is behind, it would skip the events in between. Unlike a reset, a
+// truncation cannot take the partition from a running owner. That owner could still apply the lost events in its
+// buffer, and the ledger would then omit the new events with their numbers.
 func Truncate(since *groups.Snapshot, r Request, last int64) (tenure.Checkpoint, error) {
 	c := r.stored(since)
 	if !c.Position.HasSequenceNumber() {
