@@ -13,6 +13,9 @@ import (
 
 // summarizer computes the summary of a ledger's record that each checkpoint carries. The member may ask for the last
 // checkpoint after the ledger is closed, so the summarizer keeps the last record that it has read.
+//
+// Positions alone cannot reveal a restore. The record is also behind the checkpoint after a skip, a start at the latest
+// event, or a forward reset. The consumer makes the comparison, so that a ledger need not know about any of those.
 type summarizer struct {
 	// These are set before the delivery begins, and are copied into each summary.
 	rewound   time.Time

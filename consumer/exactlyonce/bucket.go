@@ -6,6 +6,10 @@ package exactlyonce
 //
 // The bucket is a column, because an index on an expression of the counter would have to be written by every update.
 // It only ever narrows a condition. If it is wrong, a transaction finds no row, and the next takeover corrects it.
+//
+// It is not part of the primary key, or Postgres would accept the same row in two buckets. It is not a generated
+// column, or "insert … select *" could not copy rows back. A lookup by ctid needs no column, but a call that fills
+// holes checks rows that other calls are moving.
 
 // bucketOf returns the SQL expression for the bucket of a row that has been updated the given number of times.
 func bucketOf(updates string) string { return `(` + updates + `) / 256` }

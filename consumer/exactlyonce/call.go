@@ -15,6 +15,9 @@ import (
 )
 
 // disconnectAfter is how long a function may keep its connection after its context is canceled.
+//
+// If the function respects its context, the driver uses that time to cancel the statement on the server. With an
+// immediate disconnect, the statement would hold its locks until it has finished.
 const disconnectAfter = time.Second
 
 // call is [Database.transact] for a user function, which may need a second connection. Takeovers bypass the budget,

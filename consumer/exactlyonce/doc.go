@@ -79,3 +79,49 @@
 // A takeover that has been blocked for 5 s terminates the transactions on its record, and no others. For that, all
 // processes need the same Postgres user, or the role pg_signal_backend.
 package exactlyonce
+
+// An epoch is the right to write a record, and lasts until the next one begins, in any process. The guarantee rests on
+// the rules below. "make defects" breaks most of them, and checks that a test notices.
+//
+//	Rule                                              Without it
+//
+//	A record has the generation of its events, and    After a hub is recreated, a call that is still working on an
+//	not that of the client's latest connection        old event records a new one as applied
+//
+//	A new epoch waits for the transactions of the     Both apply the same event, or the second fails on a row that it
+//	previous one, and then reads the record           cannot see
+//
+//	The isolation level is READ COMMITTED             The new epoch reads a snapshot from before its wait
+//
+//	A transaction commits only if its row is as the   After a restore, the process records events whose effects are
+//	epoch last read or wrote it                       gone
+//
+//	The holes in a row are filled only if the other   The same happens through a row that the restore has not changed
+//	rows still contain those events
+//
+//	An epoch is bound to the server and the table     After a restore, an event overtakes a lost event with the same
+//	file with which it has begun                      key
+//
+//	Each checkpoint lists the events that the         After a restore, the events since the backup stay lost until an
+//	record contained (internal/record/ledger)         operator resets the checkpoints
+//
+//	synchronous_commit is not off                     A crash of Postgres loses an effect that a checkpoint covers
+//
+//	Errors that no event can cause are transient      An outage, a migration or a pooler gets good events skipped
+//
+//	A part continues only from the cursor in the      It continues from a cursor in etcd whose transaction was rolled
+//	database                                          back, and misses rows
+//
+//	A step reports whether its part is done, and a    After a deploy in the middle of a part, the job finishes without
+//	drain does not interrupt it                       the rest of that part
+//
+//	A cursor must survive a JSON round trip           A struct with unexported fields is stored as {}, and the first
+//	                                                  step is committed over and over
+//
+//	An event is recorded together with the gap        A stream with gaps in its sequence numbers needs one range for
+//	before it                                         each event
+//
+//	The tables are resolved once, and qualified       "set search_path" on a pooled connection splits the record, and
+//	with their schema                                 events are applied twice
+//
+//	One connection of the pool is left free           Functions that also query the pool deadlock

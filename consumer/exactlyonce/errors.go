@@ -73,6 +73,9 @@ func recordFailed(purpose string, err error) error {
 
 // causeOf classifies an error without regard to other state. A class set by the function takes precedence, unless the
 // connection is unusable.
+//
+// The errors of other events prove nothing. The same SQLSTATE for two events may come from a migration, but two rows
+// that violate the same constraint are common too, and would stall their partition.
 func causeOf(err error) cause {
 	if stated, ok := errors.AsType[*statedError](err); ok {
 		return stated.by

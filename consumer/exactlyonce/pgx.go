@@ -65,6 +65,9 @@ type pgxConnection struct {
 }
 
 // begin sends BEGIN and the guard in one round trip.
+//
+// Deferring both until the function's first statement would save that round trip. But a function that uses tx.Conn()
+// could then run outside the transaction, and commit each statement by itself.
 func (c *pgxConnection) begin(ctx context.Context, guard statement) (pgx.Tx, error) {
 	batch := &pgx.Batch{}
 	batch.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted})

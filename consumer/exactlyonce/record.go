@@ -28,6 +28,8 @@ func (db *Database[Tx]) lockOfPartition(key recordKey) int64 {
 //
 // Its number is random. Epochs need no order: each one reads the record before it
 // writes, so even a former owner that begins one late cannot apply an event twice.
+//
+// The partition's fencing token would not do instead, because it would have to be reset for each new etcd cluster.
 type epoch struct {
 	// The record.
 	key      recordKey
@@ -47,6 +49,9 @@ type epoch struct {
 
 // row is a row of the record, as the epoch last read or wrote it. Each concurrent transaction writes a different row,
 // so they do not wait for each other.
+//
+// With one row for each partition, calls would commit one after the other. With one for each event, the table would
+// grow until a checkpoint covers them.
 type row struct {
 	id, version int64
 	covers      []seqset.Range // the events in the row

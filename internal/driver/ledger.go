@@ -13,6 +13,9 @@ import (
 //
 // They are internal because they get a drain signal, and one that stopped midway and returned nil would count as done.
 // They may use it only while they wait for a connection or a takeover, before the program's function is called.
+//
+// A plain function for consumer.Batch or job.Steps would be simpler than a ledger. But it is called only when there is
+// work, and cannot move a checkpoint, so it could not recover from a restore.
 type Ledger interface {
 	// Attach is called right after the ledger was opened, before any other method.
 	Attach(owner LedgerOwner)
