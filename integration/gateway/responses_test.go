@@ -9,7 +9,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
-// These are the deliberate differences between the responses of Azurite and the gateway. Decision 72 has the evidence.
+// These are the deliberate differences between the responses of Azurite and the gateway.
 var (
 	// Fencing: a process cannot write the checkpoint of another one's partition, or release that partition.
 	fenced = difference{"200", "412 ConditionNotMet"}

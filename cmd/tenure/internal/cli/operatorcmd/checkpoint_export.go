@@ -122,6 +122,9 @@ const (
 
 // checkNames returns an error unless --names and GROUP state how the fleet's client spells the names of blobs. There
 // is no default, because etcd has only the lowercase names, and the container may be new or from another client.
+//
+// Writing several spellings would leave a stale copy that stops the next import, and would still miss capitals that the
+// operator has not typed.
 func checkNames(names, text string) error {
 	if names == lowercaseNames {
 		return nil

@@ -21,7 +21,12 @@ import (
 )
 
 // This file is "tenure checkpoint reset --if-new". A deployment repeats that command, perhaps in all of its pods
-// concurrently, so it writes all checkpoints or none, and only to a group that has not started. See decision 118.
+// concurrently, so it writes all checkpoints or none, and only to a group that has not started.
+//
+// If it wrote in batches, as other resets do, a killed run would leave a group that has started on only some
+// partitions. If it set each partition that has no checkpoint, a later run would skip the first events of an added
+// partition. And a plain reset creates no group, so that a deployment without --if-new fails at its first run, instead
+// of skipping events at its second.
 
 // quotaWait is for how long a run repeats a request that the hub refuses because of other runs.
 const quotaWait = 30 * time.Second
