@@ -110,8 +110,9 @@ func startScaling(c *cluster) *scaling {
 }
 
 // silenceMonitor gives the chart's ScaledObject a fleet of two pods and a monitor that then stops responding. The
-// returned function fails unless the pods are still running after two cooldowns. Without a fallback they would not be:
-// see decision 34.
+// returned function fails unless the pods are still running after two cooldowns. Without a fallback they would not be.
+// In KEDA 2.20.2, a failed request of the autoscaler closes the scaler, and KEDA's own pending request then counts as
+// inactivity instead of an error. A fallback counts as activity.
 func silenceMonitor(c *cluster) (requirePods func(*cluster)) {
 	c.Helper()
 	var silent atomic.Bool

@@ -10,6 +10,10 @@ import (
 
 // Deployment holds the settings that an etcd client carries in its context. Everything created with that client uses
 // them as defaults, so a program cannot forget to pass one. A zero field is unset.
+//
+// If each constructor read the environment instead, a variable would also affect tests, and the clients of other etcd
+// clusters. With a type that wraps the client, each constructor would need a second variant for programs that bring
+// their own.
 type Deployment struct {
 	Prefix       string
 	OwnerID      string

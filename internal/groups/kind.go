@@ -17,6 +17,9 @@ import (
 //
 // If a job joined a stream's group, it would overwrite the checkpoints and finish the partitions, even while the
 // stream's fleet is stopped. A stream would idle on the finished parts of a job.
+//
+// Comparing the kinds of the running members would not do. It would not protect a fleet between two deploys, and two
+// members that join concurrently would miss each other.
 type Kind string
 
 // The kinds of groups.

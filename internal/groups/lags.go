@@ -13,6 +13,9 @@ import (
 )
 
 // LagReport is what a member has measured about its partitions. It is attached to the member's lease.
+//
+// A record for each partition would cost a watch event for each. A field in the checkpoint would outlive its owner, and
+// a stuck partition writes no checkpoints. A field in the member's record would wake the planner with each change.
 type LagReport struct {
 	Lags map[string]Lag `json:"lags"` // by partition
 }

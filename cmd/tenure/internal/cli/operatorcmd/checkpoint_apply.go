@@ -23,6 +23,9 @@ import (
 
 // applyPlan prints the records that a plan replaces, and then replaces them. Standard output gets nothing else, so that
 // it can be imported.
+//
+// If it printed them afterwards, a crash or a full disk would lose the only copy. A history of changes in etcd would be
+// another record, with its own retention and permissions.
 func (s *groupScope) applyPlan(r rewrite, p plan) error {
 	changes := p.with(actionSet, actionDelete)
 	ids := lists.Map(changes, func(c change) string { return c.partition })
