@@ -36,4 +36,14 @@
 //	broker_test.go, ledger_test.go       a consumer's source and its database
 //	child_test.go, shrink_test.go,
 //	simulation_test.go                   running, shrinking and replaying scenarios
+//
+// # Writing rules
+//
+// A rule uses only what a program or an owner was given, and what etcd has stored. One that copied private state would
+// race with it, and raise false alarms. Rules that need such state, and states that a fleet rarely reaches, belong in
+// the model test of one component, such as TestScheduler_RandomHistories.
+//
+// A known failure is a condition in code, because a seed means something else after any change. It ends a run only if
+// the model cannot follow it, or frequent ones would hide rare ones. A new kind of input finds more defects than
+// further seeds do.
 package simulation

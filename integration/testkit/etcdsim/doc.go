@@ -39,4 +39,10 @@
 //
 // It is for Tenure's own tests, and is not a supported API. Programs are tested with package
 // [github.com/tenure-go/tenure/consumer/tenuretest].
+//
+// A fake server would not do, because any mistake in its transactions, watches or leases could hide a defect. In-memory
+// gRPC would spend half of the time on frames, which exercise none of Tenure's code.
+//
+// Virtual time stands still while a goroutine waits for a mutex or for a real network. So in Tenure's code, a lock that
+// is held across requests must be a semaphore, and tests must use only the clients of this package.
 package etcdsim

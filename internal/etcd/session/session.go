@@ -1,5 +1,12 @@
 // Package session implements the parts of a store that are independent of its record types: its lifetime, its lease,
 // single-record updates, and watches. Packages etcdstore and groups share a session.
+//
+// A member's record is therefore on the same lease as its ownerships. With two leases, it could lose one and keep the
+// other. The records of members are not in etcdstore itself, whose documentation would then list dozens of methods that
+// only this module calls.
+//
+// This is why an internal package imports package lease: a session orders the writes of both stores with the move to a
+// new lease.
 package session
 
 import (

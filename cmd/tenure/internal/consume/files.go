@@ -78,6 +78,9 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 
 // stream returns the lines of the files. It has no bounds, because only reading a whole file finds the number of its
 // last line. Instead, each fetch checks the position that it starts from.
+//
+// Do not make it follow rotated logs. That takes a guess from names and inodes, which loses lines when an inode is
+// reused.
 func (f *Files) stream() consumer.Stream[line] {
 	lag := func(ctx context.Context, name string, after tenure.Position) (int64, error) {
 		return f.Lag(ctx, name, after, nil)
