@@ -21,7 +21,7 @@ import (
 func productStrings(t *testing.T, tr tree) map[string][]string {
 	t.Helper()
 
-	notProduct := []string{"bin", "deploy", "dist", "docs", "examples", "findings", "integration", ".git"}
+	notProduct := []string{"bin", "deploy", "dist", "docs", "examples", "integration", ".git"}
 
 	literals := make(map[string][]string)
 	require.NoError(t, fs.WalkDir(os.DirFS(tr.root), ".", func(file string, entry fs.DirEntry, err error) error {
