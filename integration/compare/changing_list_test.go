@@ -16,12 +16,9 @@ func benchChangingList(t *testing.T, m mode) figures {
 			ours.add(measures{"stored": r.Stored, "calls": r.Calls, "moves": r.Moves, "wait": r.Wait.Seconds()})
 		}
 
-		results[c.String()+", stored"] = lessIsBetter(ours["stored"], []float64{c.Before.Stored})
-		results[c.String()+", calls"] = lessIsBetter(ours["calls"], []float64{c.Before.Calls})
-		results[c.String()+", wait"] = lessIsBetter(ours["wait"], []float64{c.Before.Wait.Seconds()})
-
-		// There may be none.
-		results[c.String()+", moves"] = counts(rounded(median(ours["moves"])), c.Before.Moves)
+		for measure, values := range ours {
+			results[c.String()+", "+measure] = alone(values...)
+		}
 	}
 
 	return results

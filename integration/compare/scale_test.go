@@ -62,7 +62,8 @@ func benchScale(t *testing.T, m mode) figures {
 		}))
 	})
 
-	// On two slow cores, the full group can lose one short lease after another for minutes. See decision 109.
+	// On two slow cores, the full group can lose one short lease after another for minutes: claims delay the
+	// renewals, and each new lease brings new claims. So this case has a quarter of the group.
 	t.Run("short TTL", func(t *testing.T) {
 		partitions := partitions / 4
 		members := members / 4

@@ -22,20 +22,35 @@ type Case struct {
 	// Refreshes means that a random replica calls Member.Refresh after each change.
 	Refreshes bool
 
-	// Before is the result of commit 80751bc2, in which each change rewrote the list and all assignments.
-	Before Result
+	// Target is the worst result that the tests accept.
+	Target Result
 }
 
 // Cases returns the cases that have targets.
 func Cases() []Case {
-	small := Result{Stored: 1430, Calls: 153, Moves: 51, Wait: time.Second}
-	large := Result{Stored: 3970, Calls: 129, Moves: 53, Wait: 1800 * time.Millisecond}
+	// Without Refresh, a new tenant waits for the next regular call of a source.
+	const (
+		regularWait   = 31 * time.Second
+		refreshedWait = time.Second
+	)
 
 	return []Case{
-		{Tenants: 3000, Replicas: 6, Before: small},
-		{Tenants: 3000, Replicas: 6, Before: small, Refreshes: true},
-		{Tenants: 10_000, Replicas: 10, Before: large},
-		{Tenants: 10_000, Replicas: 10, Before: large, Refreshes: true},
+		{
+			Tenants: 3000, Replicas: 6,
+			Target: Result{Stored: 57, Calls: 7.7, Moves: 31, Wait: regularWait},
+		},
+		{
+			Tenants: 3000, Replicas: 6, Refreshes: true,
+			Target: Result{Stored: 100, Calls: 38, Moves: 31, Wait: refreshedWait},
+		},
+		{
+			Tenants: 10_000, Replicas: 10,
+			Target: Result{Stored: 159, Calls: 6.5, Moves: 32, Wait: regularWait},
+		},
+		{
+			Tenants: 10_000, Replicas: 10, Refreshes: true,
+			Target: Result{Stored: 278, Calls: 32, Moves: 32, Wait: refreshedWait},
+		},
 	}
 }
 

@@ -16,16 +16,10 @@ func requireTargets(t *testing.T, c Case, got Result) {
 	t.Helper()
 	t.Logf("%+v", got)
 
-	stored, calls, wait := 0.04, 0.05, 31*time.Second
-	if c.Refreshes {
-		stored, calls, wait = 0.07, 0.25, time.Second
-	}
-
-	old := c.Before
-	assert.LessOrEqual(t, got.Stored, stored*old.Stored, "stored")
-	assert.LessOrEqual(t, got.Calls, calls*old.Calls, "calls")
-	assert.LessOrEqual(t, got.Moves, 0.6*old.Moves, "moves")
-	assert.LessOrEqual(t, got.Wait, wait, "wait")
+	assert.LessOrEqual(t, got.Stored, c.Target.Stored, "stored")
+	assert.LessOrEqual(t, got.Calls, c.Target.Calls, "calls")
+	assert.LessOrEqual(t, got.Moves, c.Target.Moves, "moves")
+	assert.LessOrEqual(t, got.Wait, c.Target.Wait, "wait")
 }
 
 func TestChangingList_MeetsTargets(t *testing.T) {
