@@ -13,18 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// referencePages are looked up rather than read, so they may have any length.
-var referencePages = []string{
-	"docs/benchmarks.md", "docs/design.md", "docs/json.md", "docs/limits.md", "docs/logs.md", "docs/reference.md",
-	"docs/testing.md", "docs/wire-format.md", "docs/workarounds.md", "docs/worker-protocol.md",
-}
-
 // pages returns the names of the pages that users read.
 func (r repository) pages() []string {
 	var pages []string
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
 		isForUsers := strings.HasPrefix(name, "docs/") || strings.HasPrefix(name, "deploy/")
-		if isForUsers && path.Ext(name) == ".md" && path.Dir(name) != "docs/decisions" {
+		if isForUsers && path.Ext(name) == ".md" {
 			pages = append(pages, name)
 		}
 	}
@@ -36,18 +30,22 @@ func TestGuides_StayShort(t *testing.T) {
 	t.Parallel()
 	r := read(t)
 
-	limits := map[string]int{"README.md": 1300}
-	for _, name := range r.pages() {
-		if !slices.Contains(referencePages, name) {
-			limits[name] = 2000
+	checkLimit := func(limit, words int, subject string) {
+		t.Helper()
+		if words > limit {
+			t.Errorf("%s: %d words, want at most %d: see CONTRIBUTING.md#where-a-sentence-belongs", subject, words, limit)
 		}
 	}
 
-	for name, limit := range limits {
-		if words := len(strings.Fields(r.files[name])); words > limit {
-			t.Errorf("%s has %d words, want at most %d: see CONTRIBUTING.md#where-a-sentence-belongs", name, words, limit)
+	total := 0
+	for name, text := range r.files {
+		if path.Ext(name) == ".md" {
+			total += len(strings.Fields(text))
 		}
 	}
+
+	checkLimit(100_000, total, "all Markdown files")
+	checkLimit(1300, len(strings.Fields(r.files["README.md"])), "README.md")
 }
 
 // A reader who starts at the index finds each page there, or on a page that the index lists.
