@@ -136,7 +136,7 @@ func TestAlerts_OneFailedScrapeResolvesNoPage(t *testing.T) {
 	require.Equal(t, want, found)
 }
 
-// The table in docs/testing.md holds for the metrics of real members and a real monitor. Only the command's own
+// What docs/testing.md says holds for the metrics of real members and a real monitor. Only the command's own
 // tests can run those in virtual time, so they play the situations.
 func TestAlerts_PageOnlyForStoppedFleets(t *testing.T) {
 	dir := t.TempDir()

@@ -28,7 +28,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// These are the situations of the table in docs/testing.md. Each writes its metrics, and what the alerts must make
+// docs/testing.md#alerts describes these situations. Each writes its metrics, and what the alerts must make
 // of them, to a file in $TENURE_RULE_TESTS. Prometheus is too large a dependency for this module, so
 // TestAlerts_PageOnlyForStoppedFleets in integration/deploy runs these tests, and evaluates the files.
 
