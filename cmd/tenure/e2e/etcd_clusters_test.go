@@ -237,7 +237,7 @@ func TestRestore_IsNotUndoneByOldNode(t *testing.T) {
 		},
 		"etcd-quorum-lost.md": func(etcd *etcdtest.Processes, steps *runbook.Steps) {
 			killAll(etcd)
-			steps.Run(1, "SURVIVOR_DATA_DIR="+etcd.Dir(0))
+			steps.CopySurvivor(etcd.Dir(0))
 		},
 	} {
 		t.Run(page, func(t *testing.T) {
@@ -251,7 +251,7 @@ func TestRestore_IsNotUndoneByOldNode(t *testing.T) {
 			old := headerOf(t, etcd, 0)
 
 			// etcd is restored to two nodes. The third cannot be reached, so it keeps its disk.
-			steps := runbook.Read(t, page)
+			steps := runbook.Read(t, "etcd-lost.md")
 			takeData(etcd, steps)
 			steps.Restore(etcd, 2, f.ttl)
 			f.awaitBeatsAfterRestore(1)
@@ -339,8 +339,8 @@ func TestLostQuorum_RunbookKeepsFencesRising(t *testing.T) {
 	f.awaitBeats(fences)
 
 	killAll(etcd)
-	steps := runbook.Read(t, "etcd-quorum-lost.md")
-	steps.Run(1, "SURVIVOR_DATA_DIR="+etcd.Dir(2))
+	steps := runbook.Read(t, "etcd-lost.md")
+	steps.CopySurvivor(etcd.Dir(2))
 	steps.Restore(etcd, 3, f.ttl)
 
 	f.awaitBeatsAfterRestore(1)

@@ -109,6 +109,15 @@ func (s *Steps) Run(n int, variables ...string) {
 	require.NoError(s.tb, err, "block %d: %s", n, output)
 }
 
+// CopySurvivor takes the database in a stopped node's data directory as the snapshot for [Steps.Restore], as the
+// runbook for a lost quorum describes.
+func (s *Steps) CopySurvivor(dir string) {
+	s.tb.Helper()
+
+	s.Section("etcd-quorum-lost.md", "The steps").Run(1, "SURVIVOR_DATA_DIR="+dir)
+	s.Variables = append(s.Variables, "FROM_SURVIVOR=1")
+}
+
 // KeepToken makes [Steps.Restore] use the nodes' own --initial-cluster-token, against the runbook. The restored cluster
 // then has the ID that they would form.
 func (s *Steps) KeepToken() {
