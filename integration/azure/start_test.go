@@ -278,7 +278,7 @@ func TestResetIfNew_StartsAtTime(t *testing.T) {
 	// Another application reads $Default, in which other commands look positions up.
 	f.join(program{group: "$Default"}).awaitHandled(40)
 
-	deploy := f.printedCommand("blob-gateway/new-group.md", "tenure checkpoint reset example")
+	deploy := f.printedCommand("blob-gateway.md", "tenure checkpoint reset example")
 	deploy[len(deploy)-1] = time.Now().Format(time.RFC3339Nano)
 
 	f.hub.Append("", 20)

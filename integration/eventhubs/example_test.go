@@ -131,7 +131,7 @@ func (s *hubTest) startExample(program, directory string, env ...string) *child.
 	return process
 }
 
-// The first diff in docs/go/replace-processor.md turns a program that compiles into the example program.
+// The diff that docs/migration.md links to turns a program that compiles into the example program.
 func TestExampleProgram_MatchesMigrationDiff(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
@@ -141,13 +141,8 @@ func TestExampleProgram_MatchesMigrationDiff(t *testing.T) {
 		require.NoError(t, err)
 		return string(text)
 	}
-	page := read("docs/go/replace-processor.md")
-	_, block, found := strings.Cut(page, "\n```diff\n")
-	require.True(t, found)
-	block, _, found = strings.Cut(block, "\n```\n")
-	require.True(t, found)
 	var before, after strings.Builder
-	for line := range strings.Lines(block + "\n") {
+	for line := range strings.Lines(read("examples/printing/from-processor.diff")) {
 		mark, text := line[:1], line[1:]
 		if mark != "+" {
 			before.WriteString(text)

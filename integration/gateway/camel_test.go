@@ -17,7 +17,7 @@ import (
 
 func TestCamel_RestartAfterBurstRepeatsNothing(t *testing.T) {
 	t.Parallel()
-	command := camelCommand(readRecipe(t, "camel.md"))
+	command := camelCommand(readRecipe(t, "Camel"))
 	f := newFleetAt(t, hubsim.Options{Partitions: 4, Events: 40})
 
 	// The new group starts after the ten old events of each partition.
@@ -42,7 +42,7 @@ func TestCamel_RestartAfterBurstRepeatsNothing(t *testing.T) {
 
 func TestCamel_JoinDuringBacklogLeavesNoLag(t *testing.T) {
 	t.Parallel()
-	command := camelCommand(readRecipe(t, "camel.md"))
+	command := camelCommand(readRecipe(t, "Camel"))
 	f := newFleetAt(t, hubsim.Options{Partitions: 2})
 
 	// The first process has prefetched a part of a backlog, and is still handling each partition's first event.

@@ -20,18 +20,22 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// recipe is a product's page in docs/blob-gateway, with the continued lines of its commands joined.
+// recipe is a product's section of docs/blob-gateway/clients.md, with the continued lines of its commands joined.
 type recipe struct {
 	t    *testing.T
 	text string
 }
 
-func readRecipe(t *testing.T, name string) recipe {
+func readRecipe(t *testing.T, heading string) recipe {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/blob-gateway/" + name)
+	page, err := os.ReadFile("../../docs/blob-gateway/clients.md")
 	require.NoError(t, err)
 
-	return recipe{t: t, text: strings.ReplaceAll(string(page), "\\\n", "")}
+	_, section, found := strings.Cut(string(page), "\n## "+heading+"\n")
+	require.True(t, found, "the page has no section %q", heading)
+	section, _, _ = strings.Cut(section, "\n## ")
+
+	return recipe{t: t, text: strings.ReplaceAll(section, "\\\n", "")}
 }
 
 // find returns what an expression captures at its first match.

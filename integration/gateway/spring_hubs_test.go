@@ -34,7 +34,7 @@ func TestSpring_ReadsTwoHubsWithManagedIdentity(t *testing.T) {
 	command := slices.Concat(
 		withAzureNames(t, ordersFront, refundsFront),
 		[]string{"env", "-u", "EVENTHUB_CONNECTION_STRING"},
-		springCommand(readRecipe(t, "spring.md")))
+		springCommand(readRecipe(t, "Spring")))
 
 	const domain = ".servicebus.windows.net"
 	env := hubsim.ManagedIdentity(t).Env
@@ -61,7 +61,7 @@ func TestSpring_ReadsTwoHubsWithManagedIdentity(t *testing.T) {
 
 func TestSpring_ReadsTwoHubsWithOwnKeys(t *testing.T) {
 	t.Parallel()
-	r := readRecipe(t, "spring.md")
+	r := readRecipe(t, "Spring")
 	f := newFleetAt(t, hubsim.Options{Partitions: 2, Events: 20})
 	refundsHub := hubsim.Start(t, hubsim.Options{Hub: "refunds", Partitions: 2, Events: 40})
 	refunds := f.group()

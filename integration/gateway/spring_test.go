@@ -65,7 +65,7 @@ func springCommand(r recipe) []string {
 // hub that gets events before the application is up.
 func readSpringFromEarliest(t *testing.T) recipe {
 	t.Helper()
-	r := readRecipe(t, "spring.md")
+	r := readRecipe(t, "Spring")
 	r.text = strings.ReplaceAll(r.text, "--start latest", "--start earliest")
 
 	return r

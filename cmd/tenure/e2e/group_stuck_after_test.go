@@ -38,7 +38,7 @@ func TestGroupStuckAfter_CreatesNoSecondGroup(t *testing.T) {
 	s.operate("group stuck-after Orders/Export 26h").require(t, exitUsage, "needs its full name")
 
 	// The guide's command works.
-	guide, err := os.ReadFile("../../../docs/go/nightly.md")
+	guide, err := os.ReadFile("../../../docs/go/consumer.md")
 	require.NoError(t, err)
 	s.operate(string(regexp.MustCompile(`group stuck-after .* 26h`).Find(guide))).require(t, exitOK, "the group is new")
 

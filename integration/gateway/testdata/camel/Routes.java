@@ -10,7 +10,7 @@ import reactor.core.publisher.Mono;
 
 /**
  * A consumer with Camel's component for Event Hubs. It prints the lines "handled" of ../../doc.go. The tests insert the
- * bean of docs/blob-gateway/camel.md, and pass that page's options for the endpoint as the argument.
+ * bean of docs/blob-gateway/clients.md#camel, and pass its options for the endpoint as the argument.
  */
 public class Routes {
     public static void main(String[] args) throws Exception {
