@@ -40,17 +40,17 @@ func benchOperators(t *testing.T, m mode) figures {
 
 	uuids := idsOf(pick(m, 100_000, 1000), uuidOf)
 	o.storeGroups(t, "/uuids", uuids, 1)
-	o.compareCommands(t, all, "uuids", uuids[7])
+	o.compareCommands(t, all, "uuids", uuids[7], "group list", "partition list", "partition show", "pause", "pause --all")
 	o.compareMonitor(t, all, "uuids")
 
 	names := idsOf(pick(m, 37_000, 370), func(i int) string { return fmt.Sprintf("Müller & Söhne/filiale-%d", i*7) })
 	o.storeGroups(t, "/names", names, 1)
-	o.compareCommands(t, all, "names", names[7])
+	o.compareCommands(t, all, "names", names[7], "partition list", "pause --all")
 	o.compareMonitor(t, all, "names")
 
 	few := idsOf(32, strconv.Itoa)
 	o.storeGroups(t, "/few", few, 1)
-	o.compareCommands(t, all, "few", few[7])
+	o.compareCommands(t, all, "few", few[7], "partition list", "pause --all")
 
 	o.storeGroups(t, "/many", few, pick(m, 1000, 10))
 	o.compareMonitor(t, all, "many")
@@ -62,8 +62,8 @@ func benchOperators(t *testing.T, m mode) figures {
 	return all
 }
 
-// compareCommands adds the figures of the commands for the groups under the prefix /shape.
-func (o *operators) compareCommands(t *testing.T, to figures, shape, partition string) {
+// compareCommands adds the figures of the named commands for the groups under the prefix /shape.
+func (o *operators) compareCommands(t *testing.T, to figures, shape, partition string, names ...string) {
 	t.Helper()
 
 	prefix := "/" + shape
@@ -86,15 +86,20 @@ func (o *operators) compareCommands(t *testing.T, to figures, shape, partition s
 		}
 	}
 
-	names := []string{"group list", "partition list", "partition show", "pause", "pause --all"}
-	results := interleave(t, o.rounds,
-		tenure("group", "list"),
-		tenure("partition", "list", group),
-		tenure("partition", "show", group, partition),
-		pause(partition),
-		pause("--all"),
-		o.etcdctl(prefix),
-	)
+	commands := map[string]candidate{
+		"group list":     tenure("group", "list"),
+		"partition list": tenure("partition", "list", group),
+		"partition show": tenure("partition", "show", group, partition),
+		"pause":          pause(partition),
+		"pause --all":    pause("--all"),
+	}
+
+	var candidates []candidate
+	for _, name := range names {
+		candidates = append(candidates, commands[name])
+	}
+
+	results := interleave(t, o.rounds, append(candidates, o.etcdctl(prefix))...)
 
 	baseline := results[len(names)]
 	for i, name := range names {
@@ -103,8 +108,11 @@ func (o *operators) compareCommands(t *testing.T, to figures, shape, partition s
 		to[shape+", "+name+", read"] = alone(results[i][read]...)
 	}
 
-	to[shape+", etcdctl, memory"] = alone(baseline[memory]...)
-	to[shape+", etcdctl, read"] = alone(baseline[read]...)
+	// The page shows etcdctl's own memory and reads only for the largest group.
+	if shape == "uuids" {
+		to[shape+", etcdctl, memory"] = alone(baseline[memory]...)
+		to[shape+", etcdctl, read"] = alone(baseline[read]...)
+	}
 }
 
 func (o *operators) command(t *testing.T, prefix string, args ...string) *exec.Cmd {
