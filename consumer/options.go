@@ -92,7 +92,7 @@ type Options struct {
 	//
 	// The limit is divided equally among the consumer's partitions. Each may exceed its share by one event, or by one page
 	// of [Poll]. While all partitions together hold one and a half times the limit, each reads only one event at a time.
-	// INTERNALS.md describes the accounting.
+	// An event counts with its Size, the lengths of its key and offset, and 470 bytes of overhead.
 	//
 	// Defaults to 64 MiB.
 	BufferBytes int64

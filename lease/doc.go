@@ -52,6 +52,6 @@ the next holder is not Tenure's. In the repository, docs/design.md lists the con
 A process can be paused at any point of its function, and continue after another one has acquired the lock. If that
 could do harm, protect each write with [Lock.Fence] in etcd, or with [Lock.FencingToken] in another system.
 
-In the repository, INTERNALS.md explains how leases are renewed.
+In the repository, the comments in lease/renew.go explain how a renewal is confirmed.
 */
 package lease

@@ -110,7 +110,8 @@ func (t *Term) TTL() time.Duration {
 // expiryFor returns when trust expires if the latest confirmed renewal was sent at sent.
 //
 // It counts from the request, because etcd cannot have renewed the lease earlier. If it counted from the response, and
-// that was delayed by 3 s, we would trust the lease for 3 s longer than etcd keeps it.
+// that was delayed by 3 s, we would trust the lease for 3 s longer than etcd keeps it. etcd's client counts that
+// way, so if the network drops packets silently, its concurrency.Session ends only after the key is gone.
 func (t *Term) expiryFor(sent time.Duration) time.Duration {
 	return sent + t.ttl - t.margin
 }

@@ -74,7 +74,7 @@
 // # Takeovers
 //
 // The progress of each partition or part is kept in a record in Tenure's own tables. A new owner first takes over that
-// record: it waits for the previous owner's open transactions, and fences all later ones. INTERNALS.md describes how.
+// record: it waits for the previous owner's open transactions, and fences all later ones.
 //
 // A takeover that has been blocked for 5 s terminates the transactions on its record, and no others. For that, all
 // processes need the same Postgres user, or the role pg_signal_backend.

@@ -19,6 +19,11 @@ import (
 )
 
 // usage is a way in which ordinary programs use an SDK, with the outcome that both stores must have.
+//
+// To add a usage, add a variation to a consumer in testdata, and an entry in this file. Run it on Azurite first, which
+// defines the right outcome:
+//
+//	go test -tags integration,sdks -run 'TestUsage_SameEventsOnBothStores/standby/java/azurite' ./integration/gateway
 type usage struct {
 	name     string
 	programs []client
