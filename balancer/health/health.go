@@ -42,8 +42,8 @@ type Options struct {
 //
 // Most programs should call [Listen] instead. A program that mounts a Handler in its own server must do what a [Server]
 // does: limit the number of connections, the size of headers and the time for each request, and check the Host header.
-// For an [http.Server], set ReadHeaderTimeout, ReadTimeout, WriteTimeout, IdleTimeout and MaxHeaderBytes, and do not let
-// one client take all connections.
+// For an [http.Server], set ReadHeaderTimeout, ReadTimeout, WriteTimeout, IdleTimeout and MaxHeaderBytes, and do not
+// let one client take all connections.
 type Handler struct {
 	routes   *http.ServeMux
 	registry *prometheus.Registry // has the metrics of the checkers

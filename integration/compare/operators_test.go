@@ -40,7 +40,8 @@ func benchOperators(t *testing.T, m mode) figures {
 
 	uuids := idsOf(pick(m, 100_000, 1000), uuidOf)
 	o.storeGroups(t, "/uuids", uuids, 1)
-	o.compareCommands(t, all, "uuids", uuids[7], "group list", "partition list", "partition show", "pause", "pause --all")
+	o.compareCommands(t, all, "uuids", uuids[7],
+		"group list", "partition list", "partition show", "pause", "pause --all")
 	o.compareMonitor(t, all, "uuids")
 
 	names := idsOf(pick(m, 37_000, 370), func(i int) string { return fmt.Sprintf("Müller & Söhne/filiale-%d", i*7) })

@@ -19,7 +19,8 @@
 //
 // A seed generates a scenario, which is plain data: options, and steps that each undo themselves or last forever. Each
 // scenario enables only a few features and kinds of faults. That is swarm testing: a fault that is always present hides
-// others, as frequent restarts repair every stuck member. A stored scenario keeps its meaning when the generator changes.
+// others, as frequent restarts repair every stuck member. A stored scenario keeps its meaning when the generator
+// changes.
 //
 // The handlers are the oracle. Each call is compared with a model of what was published and what has become of it. The
 // first violation ends the run.

@@ -10,8 +10,9 @@
 // The SDKs balance partitions themselves, in rounds: a Processor lists the ownerships, renews its own by claiming them
 // again, and claims those that it considers expired. The only way to influence it is what a [listing] shows.
 //
-// A listing never waits for a change, because that would delay the program's shutdown. It does not offer the partitions of
-// a hung owner: the gateway does not know the expiration interval, and would take them from an owner that is only slow.
+// A listing never waits for a change, because that would delay the program's shutdown. It does not offer the partitions
+// of a hung owner: the gateway does not know the expiration interval, and would take them from an owner that is only
+// slow.
 //
 // The program is not killed when the lease is lost. Each outage of etcd would restart the fleet, and the SDKs take
 // partitions from running owners anyway.
