@@ -13,11 +13,7 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-const (
-	minTTL = time.Second
-
-	defaultReadKey = "/tenure/v1/"
-)
+const defaultReadKey = "/tenure/v1/"
 
 // Options configures a [Keeper]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv], TTL defaults
 // to TENURE_TTL and ReadKey to TENURE_PREFIX with a slash, if those are set.

@@ -27,7 +27,7 @@ func simulateCRM() *httptest.Server {
 		case <-time.After(time.Second):
 		}
 
-		_ = json.NewEncoder(w).Encode(contactPage{ // It fails only if the client is gone.
+		_ = json.NewEncoder(w).Encode(contactPage{ //nolint:errchkjson // It fails only if the client is gone.
 			Contacts: []string{fmt.Sprint("contact ", n+1), fmt.Sprint("contact ", n+2)},
 			Next:     fmt.Sprintf("c_%x", n+2),
 		})

@@ -237,7 +237,7 @@ func TestConsume_TakesOverInSharedGroup(t *testing.T) {
 	require.NoError(t, err)
 	p := s.startConsume("--share-group")
 	require.Eventually(t, func() bool {
-		now, err := store.Store.Read(t.Context(), group)
+		now, err := store.Read(t.Context(), group)
 		return err == nil && len(now.Members) == 2
 	}, awaitTimeout, 20*time.Millisecond)
 	require.NoError(t, presence.Leave(t.Context())) // as when its lease expires

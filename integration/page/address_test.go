@@ -97,6 +97,7 @@ func TestPage_ShowsNamesAsTyped(t *testing.T) {
 
 	f, b, _, _ := start(t, 1)
 
+	//nolint:gosmopolitan // Other scripts are the point.
 	for _, name := range []string{"магазин/платежи", "注文/請求", "shop/Größe x"} {
 		stream, consumer, _ := strings.Cut(name, "/")
 		encoded := "local/" + url.PathEscape(stream) + "/" + url.PathEscape(consumer)

@@ -138,7 +138,7 @@ func (d *departedDeletion) commit(ctx context.Context, batch []rewrite, controls
 	guards, changes := d.guards(batch, controlsAt)
 
 	return d.store.Session.Txn.CommitSome(ctx, len(batch), func(n int) txn.Cond {
-		var read []clientv3.Op
+		read := make([]clientv3.Op, 0, 2*n)
 
 		cond := txn.Cond{If: slices.Clone(guards), Else: func() []clientv3.Op { return slices.Concat(read, changes) }}
 		for _, r := range batch[:n] {

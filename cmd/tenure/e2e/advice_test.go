@@ -398,7 +398,8 @@ func recordCases() map[string]func(*situation) {
 			report := s.output("doctor")
 			require.Contains(s.t, report, "the checkpoints of 1,000 removed partitions take about")
 
-			s.followIn(report[strings.Index(report, "no compaction frees them"):], "tenure checkpoint delete")
+			_, remedy, _ := strings.Cut(report, "no compaction frees them")
+			s.followIn(remedy, "tenure checkpoint delete")
 			require.Zero(s.t, s.records.count(billingKeys+"checkpoint/"))
 		},
 		"list with a missing page": func(s *situation) {

@@ -32,7 +32,7 @@ func ManagedIdentity(tb testing.TB) Identity {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 
-		_ = json.NewEncoder(w).Encode(map[string]string{
+		_ = json.NewEncoder(w).Encode(map[string]string{ //nolint:errchkjson // The client may be gone.
 			"access_token": "token",
 			"token_type":   "Bearer",
 			"resource":     r.URL.Query().Get("resource"),

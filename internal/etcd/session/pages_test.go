@@ -16,13 +16,13 @@ func TestCursor_NarrowsLongRanges(t *testing.T) {
 	t.Parallel()
 
 	const size, pages = 100, 500
-	random := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // These are no secrets.
+	random := rand.New(rand.NewPCG(1, 2))
 
 	for name, nameOf := range map[string]func(i int) string{
 		"hexadecimal": func(int) string { return fmt.Sprintf("%016x", random.Uint64()) },
 		"numbers":     func(i int) string { return fmt.Sprintf("tenant-%d", i) },
 		"padded":      func(i int) string { return fmt.Sprintf("%c/tenant-%012d", 'a'+i%2*20, i) },
-		"bytes":       func(i int) string { return string([]byte{0xff, byte(255 - i>>8), byte(i)}) },
+		"bytes":       func(i int) string { return string([]byte{0xff, byte((255 - i>>8) & 0xff), byte(i & 0xff)}) },
 	} {
 		var keys []string
 		for i := range size * pages {

@@ -152,8 +152,8 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 	}
 }
 
-// CommitFlat is [Client.CommitSome] for items that each take an operation of the outermost transaction. CommitSome would
-// first build each transaction for thousands of them, of which about a hundred fit.
+// CommitFlat is [Client.CommitSome] for items that each take an operation of the outermost transaction. CommitSome
+// would first build each transaction for thousands of them, of which about a hundred fit.
 func (c *Client) CommitFlat(ctx context.Context, n int, build func(n int) Cond) (int, Result, error) {
 	maxOps, _ := c.Limits.Get()
 	return c.CommitSome(ctx, min(n, maxOps), build)

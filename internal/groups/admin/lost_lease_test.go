@@ -82,7 +82,7 @@ func TestRepairLeases_CopiedGroup(t *testing.T) {
 		require.Contains(t, seen.Controls.Drained, "b", name)
 		require.False(t, isInUse(seen), name)
 	}
-	read, err := copied.Store.Read(ctx, group)
+	read, err := copied.Read(ctx, group)
 	require.NoError(t, err)
 	require.Empty(t, read.Members)
 

@@ -13,7 +13,8 @@ import (
 func TestOtherPrograms_IgnoresLeavingProcess(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
-		Ownerships:    groups.TableOf(map[string]tenure.Ownership{"0": {OwnerID: "a"}, "1": {OwnerID: "b"}, "2": {OwnerID: "c"}, "3": {}}),
+		Ownerships: groups.TableOf(
+			map[string]tenure.Ownership{"0": {OwnerID: "a"}, "1": {OwnerID: "b"}, "2": {OwnerID: "c"}, "3": {}}),
 		Gone:          map[string]groups.MemberRecord{"a": {Command: commandName}, "c": {}},
 		Graces:        map[string]bool{"b": true},
 		GraceCommands: map[string]string{"b": commandName},

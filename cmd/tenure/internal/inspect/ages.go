@@ -8,8 +8,8 @@ import (
 )
 
 // writeTimes records when checkpoints were written, by partition. It uses the local clock where possible, because the
-// writer's may be wrong. It has no entry for a checkpoint whose own time is all that is known. The zero value is ready to
-// use.
+// writer's may be wrong. It has no entry for a checkpoint whose own time is all that is known. The zero value is ready
+// to use.
 type writeTimes map[string]time.Time
 
 // add adds the group's next snapshot. before is the previous one, or nil.

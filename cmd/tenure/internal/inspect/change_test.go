@@ -16,7 +16,8 @@ func TestChanges_ReportHowMemberLeft(t *testing.T) {
 	t.Parallel()
 	of := func(m groups.MemberRecord) *groups.Snapshot {
 		return &groups.Snapshot{
-			Members: map[string]groups.MemberRecord{"a": m}, Ownerships: groups.TableOf(map[string]tenure.Ownership{"0": {OwnerID: "a"}}),
+			Members: map[string]groups.MemberRecord{"a": m}, Ownerships: groups.TableOf(
+				map[string]tenure.Ownership{"0": {OwnerID: "a"}}),
 		}
 	}
 	gone := func(m groups.MemberRecord) *groups.Snapshot {

@@ -88,7 +88,8 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 	}
 }
 
-// hasEnded reports whether an unowned partition is finished or has left the list. Those can be far more than the others.
+// hasEnded reports whether an unowned partition is finished or has left the list. Those can be far more than the
+// others.
 func hasEnded(s *groups.Snapshot, id string) bool {
 	_, isInList := slices.BinarySearch(s.Controls.Partitions, id)
 	return s.Controls.Has(id, groups.Finished) || (!isInList && len(s.Members) > 0 && isListCurrent(s, id))

@@ -44,7 +44,8 @@ func of(r rates, now time.Time) float64 {
 }
 
 func checkpointAt(sequence int64) *groups.Snapshot {
-	return &groups.Snapshot{Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": {Position: tenure.At(sequence)}})}
+	return &groups.Snapshot{Checkpoints: groups.TableOf(
+		map[string]tenure.Checkpoint{"0": {Position: tenure.At(sequence)}})}
 }
 
 // A rate is unknown until there are two checkpoints, and 0 when there are no more. After a replay it starts again.

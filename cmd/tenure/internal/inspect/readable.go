@@ -9,9 +9,9 @@ import (
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
-// Readable returns the name of a group as an operator would type it, given the percent-encoded one that JSON and metrics
-// have. It stays encoded where it would be invisible or ambiguous. Commands accept both. Any other text is returned
-// unchanged.
+// Readable returns the name of a group as an operator would type it, given the percent-encoded one that JSON and
+// metrics have. It stays encoded where it would be invisible or ambiguous. Commands accept both. Any other text is
+// returned unchanged.
 func Readable(name string) string {
 	group, err := tenure.ParseGroup(name)
 	if err != nil || group.String() != name {

@@ -14,8 +14,8 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// tenantsOf returns a group in which one member owns all partitions. Partition i has a lag of i%7, and a checkpoint that
-// is i+1 hours old.
+// tenantsOf returns a group in which one member owns all partitions. Partition i has a lag of i%7, and a checkpoint
+// that is i+1 hours old.
 func tenantsOf(partitions int) *groups.Snapshot {
 	s := groups.NewSnapshot(tenure.NewGroup("tenants", "sync"), 1)
 	s.Members["a"] = groups.MemberRecord{OwnerID: "a"}

@@ -99,7 +99,8 @@ func (p *Page) lookAtAll(at time.Time) func(query) content {
 	}
 }
 
-// listedRowOf returns a group's row in the list. Its notes begin with the first finding, unless they already mention it.
+// listedRowOf returns a group's row in the list. Its notes begin with the first finding, unless they already mention
+// it.
 func listedRowOf(live inspect.Live) groupRow {
 	first := slices.IndexFunc(live.Found, inspect.Finding.NeedsAttention)
 	if first < 0 || live.Summary.NeedsAttention {

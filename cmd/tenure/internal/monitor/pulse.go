@@ -83,8 +83,8 @@ func (p *Pulse) note(sentAt time.Time, now inspect.Etcd) {
 	}
 
 	if before.Unavailable != nil && now.Unavailable == nil {
-		recent := lists.Filter(p.outages, func(o outage) bool { return sentAt.Sub(o.To) < inspect.TimelineLength })
-		p.outages = append(recent, outage{From: before.Last, To: sentAt})
+		p.outages = lists.Filter(p.outages, func(o outage) bool { return sentAt.Sub(o.To) < inspect.TimelineLength })
+		p.outages = append(p.outages, outage{From: before.Last, To: sentAt})
 	}
 
 	if reason := problemOf(now); reason != problemOf(before) {

@@ -142,7 +142,8 @@ func TestReplicas_ByLag(t *testing.T) {
 		ends, err := endsOf(t.Context(), &fakeHub{lasts: []int64{110}}, zap.NewNop())
 		require.NoError(t, err)
 		s := &groups.Snapshot{
-			Group: hubGroup, Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": at(500)}), Revision: ends.Revision + 1,
+			Group: hubGroup, Checkpoints: groups.TableOf(
+				map[string]tenure.Checkpoint{"0": at(500)}), Revision: ends.Revision + 1,
 		}
 		got, err := demandOf(s, ends, scaling{lag: 50})
 		require.NoError(t, err)

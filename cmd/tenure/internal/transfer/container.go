@@ -367,7 +367,7 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 		if err := l.addCheckpoint(name, partition, metadata); err != nil {
 			l.problems = append(l.problems, fmt.Errorf("blob %q: %w", name, err))
 
-			// With this option, a map of strings cannot fail.
+			//nolint:errchkjson // With this option, a map of strings cannot fail.
 			l.Invalid[partition], _ = json.Marshal(metadata, jsontext.AllowInvalidUTF8(true))
 		}
 	}

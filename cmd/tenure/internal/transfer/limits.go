@@ -29,7 +29,7 @@ func DefaultLimits() Limits { return Limits{Lines: 2_000_000, Bytes: 1 << 30} }
 func (l Limits) Check(file io.ReadSeeker) (io.Reader, error) {
 	start, err := file.Seek(0, io.SeekCurrent)
 	if err != nil {
-		var kept chunks
+		var kept chunks //nolint:prealloc // The reader fills it.
 		err := l.check(io.TeeReader(file, &kept))
 
 		return io.MultiReader(append(kept, file)...), err
