@@ -59,6 +59,8 @@ func callsInSource(t *testing.T) (all []call) {
 		}
 	}
 
+	require.NotEmpty(t, all, "the command's source is no longer in the folder above")
+
 	return all
 }
 
