@@ -19,6 +19,8 @@ const (
 )
 
 // Term is the period during which one lease can be trusted. Its methods are safe for concurrent use.
+//
+// It is not a term of etcd's Raft protocol. This module always calls that the Raft term.
 type Term struct {
 	// The lease, as etcd has granted it.
 	id            clientv3.LeaseID
