@@ -157,6 +157,10 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	// it later. If we took the new records for orphans, the Processor would lose everything on a healthy lease. So the
 	// store keeps the partition for its owner, as after a lost lease. An older record is no renewal, but the result of a
 	// restore. Nor is the claim of a partition that the Processor has seen in other hands.
+	//
+	// Completing the renewal in the background instead would race with a relinquishment, the next round and Close. Nor
+	// can a read replace each renewal, as behind the gateway: an overdue one must still be written, and the Go SDK's
+	// tests of a checkpoint store require a new ETag from each.
 	isLater := found.GetModRevision() > known.revision
 	if isLater && known.isOwned() && s.isRenewalOf(claim, found) {
 		known.revision = found.ModRevision

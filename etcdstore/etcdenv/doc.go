@@ -46,5 +46,8 @@ variable. [SettingsOf] returns the values.
 	TENURE_DRAIN_TIMEOUT  DrainTimeout, such as 25s
 
 The client carries [Options].Logger in the same way.
+
+To serve probes and metrics, use package balancer/health. It is separate, so that a program with only a lock or a store
+links neither the balancer nor the HTTP handler of Prometheus.
 */
 package etcdenv
