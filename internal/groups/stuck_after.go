@@ -22,6 +22,10 @@ const (
 )
 
 // stuckAfter is the record of [Controls].StuckAfter. Exactly one field is set.
+//
+// The limit is a record, so that all observers follow it, even while the group has no members. In an alerting rule, it
+// would not reach the screens. A flag of the monitor would restart all its clocks with each change. And a field of the
+// member's record would not serve SDK clients, which have no such record.
 type stuckAfter struct {
 	Seconds int32 `json:"seconds,omitzero"`
 	Never   bool  `json:"never,omitzero"`

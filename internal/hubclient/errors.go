@@ -51,6 +51,9 @@ func (d *doubt) settle() {
 //
 // A proxy that is not ready closes connections, and so does an emulator that gets a TLS handshake. Such errors are
 // retried for 40 s from the first one, or without a limit once a query of the client has succeeded.
+//
+// For etcd, a probe tells such an outage from a wrong setting. Here there is none, because we do not know how the real
+// service would respond to it.
 func (c *Client) ShouldRetry(err error) bool {
 	if !IsPassing(err) {
 		return false
@@ -135,6 +138,8 @@ func IsClosed(err error) bool {
 
 // IsMissing reports whether the hub or the consumer group does not exist. Event Hubs sends the same condition while it
 // moves a partition. Like Microsoft's clients for .NET, Java and JavaScript, we tell the cases apart by the text.
+//
+// If Azure rewords that text, a wrong consumer group is retried and logged, and no longer ends the process.
 func IsMissing(err error) bool {
 	isNotFound := StatusOf(err) == http.StatusNotFound || mentions(err, "amqp:not-found")
 	return isNotFound && mentions(err, "could not be found", "status-code: 404")

@@ -11,6 +11,9 @@ import (
 // that has the file open dies; until then, even a paused process holds it. [IsDead] tries to acquire the lock, so it
 // needs no response from the process.
 //
+// A program that the process starts does not inherit the lock, unless it is given [Lock.File]. So it may still run when
+// a successor takes over. The child of a fork without an exec does hold the lock.
+//
 // The files live in /dev/shm, which all processes of a machine or pod share. A lock's name contains a digest of the
 // machine's boot ID and of the file's device and inode. A copy, or another file under that name, therefore proves
 // nothing, and this package never modifies or deletes it. Without the original file, and on systems other than Linux, a

@@ -119,6 +119,8 @@ func find(name string) os.FileInfo {
 
 	// If /dev/shm is copied, or another file is put under a lock's name, that file is unlocked although the process is
 	// alive. We would declare the process dead, and revoke its lease. So the name must match this very file.
+	//
+	// Checking only the file's owner, mode and size would accept a copy.
 	nonce, _, _ := strings.Cut(name, "-")
 	stat, _ := info.Sys().(*syscall.Stat_t)
 	if int(stat.Uid) != os.Geteuid() || nameOf(nonce, boot, info) != name {

@@ -53,6 +53,8 @@ type Options struct {
 //   - A listing does not hide a reset from an open reader that has no claim.
 //   - It does not report a second owner ID. The gateway does, because it can tell one from a restarted program.
 //
+// A renewal is never confirmed from memory, or it and another process's claim with the same ETag could both win.
+//
 // The methods that are not public require groups whose names are folded already.
 type Store interface {
 	ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error)

@@ -89,6 +89,8 @@ func (p *Problems) LeaseTTL(field string, ttl time.Duration) {
 }
 
 // Text rejects strings that are not valid UTF-8, because JSON cannot represent them.
+//
+// If an encoder replaced the invalid bytes with U+FFFD, two different owner IDs could become equal.
 func (p *Problems) Text(field, value string) {
 	if !utf8.ValidString(value) {
 		p.Add(field, value, "valid UTF-8")

@@ -22,6 +22,9 @@ var errNoEndpoint = status.Error(codes.Unavailable, "no endpoint of etcd accepts
 // never end by themselves. If it is the only node, no renewal can be confirmed in that time, and a restart would cost
 // the lease. While another endpoint is ready, the wait is harmless, and the gRPC streams stay open.
 //
+// A default TTL that outlasts the wait would make every crash cost 35 s, even where no other program's gRPC streams
+// delay the restart.
+//
 // etcd still responds to renewals on an open keepalive stream, but we cannot trust those. It rejects the reads that
 // confirm them, and without those a former leader could extend trust.
 //

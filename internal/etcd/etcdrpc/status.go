@@ -13,6 +13,9 @@ import (
 
 // RestoreJump is how far the revision can advance between two responses without a restore. etcd's documentation
 // recommends --bump-revision 1000000000, and writes would take hours to get half as far.
+//
+// Without this rule, a member would not notice a restore that keeps the cluster's ID and the member's lease, and ends
+// within the TTL. After a false alarm, members only claim their partitions again.
 const RestoreJump = 500_000_000
 
 // probeCopiesAfter is how long a probe waits for one node before it asks others. A member waits only twice as long for

@@ -21,6 +21,9 @@
 // A single record would be rewritten for each change, and would have to fit into one request. With a key for each
 // partition, the planner would scan all of them every second. If a hash chose the page, the number of pages would have
 // to grow with the set, which rewrites all of them.
+//
+// Collecting changes for a while would make a single record cheaper, but it would still store many times as much as
+// pages do, and the limit on its size would stay.
 package paged
 
 import (

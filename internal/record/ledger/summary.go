@@ -4,6 +4,9 @@
 // A record is versioned by its set of events. The set only grows, so a record that lacks part of the summary must have
 // been restored, no matter what was written to it since. The difference is exactly what must be applied again. A
 // counter would not do: after a restore it resumes from its old value, and can catch up while events are still missing.
+//
+// Nor would a counter show which events are missing, so a rewind would undo the resets since the backup. And concurrent
+// calls, which write different rows so as not to wait for each other, would all have to update it.
 package ledger
 
 import (

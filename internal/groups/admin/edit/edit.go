@@ -179,6 +179,9 @@ func NeedsTruncate(since *groups.Snapshot, partition string) bool {
 // limit, and whether the partition is blocked or finished. With reapply, it asks a ledger to forget the events after
 // the new position. Without, it takes back an earlier request of that kind.
 //
+// A reset alone reapplies nothing, because it may be meant to retry skipped events, and must then apply only those.
+// Only the operator knows which is intended, and has to remove the earlier results before events are applied again.
+//
 // Errors: [ErrNoSequenceNumber] for the new position, if reapply is set; [ErrNeedsReapply].
 func Reset(since *groups.Snapshot, r Request, to tenure.Position, reapply bool) (tenure.Checkpoint, error) {
 	c := r.stored(since)
@@ -245,6 +248,9 @@ func IsSkipping(since *groups.Snapshot, partition string) bool {
 
 // DropsOffset reports whether next replaces a checkpoint by one that lacks an offset which the partition's program may
 // need. A worker that resumes at its offset would start over.
+//
+// The checkpoint does not show whether a program resumes at its offset or at its sequence number. So an offset counts
+// as needed, unless a record states otherwise.
 func DropsOffset(since *groups.Snapshot, next tenure.Checkpoint) bool {
 	hadOffset := since.Checkpoints.Get(next.PartitionID).Position.Offset() != ""
 
