@@ -24,6 +24,10 @@ import (
 // RetryDelay, which doubles up to a minute, or after the delay of a [tenure.RetryAfter]. Only a non-transient error of
 // a single event counts as an attempt. See [schedule.Scheduler.CountFailure], also for the rules during an outage.
 //
+// A retry keeps the claim, and so has the same fencing token as any goroutine that the failed call has left behind. A
+// new claim for each attempt would close the reader, drop its buffer, and delay the other keys. And the backoff would
+// be the partition's, which keeps doubling across different events.
+//
 // What waits. The later events of the key stay in the buffer, in order. Other keys pass them, and retries get at most
 // half of the calls. All keys wait only if the buffer or the checkpoint's list is full, see [delivery.limitReached].
 //
@@ -221,6 +225,10 @@ func (d *delivery[T]) skipsUpTo(number int64) int {
 func (d *delivery[T]) skipsBefore(at tenure.Position) int {
 	// A [Loop] may hold the earlier events for minutes. If all skips in that time counted as one series, an archive would
 	// get past only ten with each file. It may also reject events in any order, so a skip can join two series.
+	//
+	// Only an acknowledged event between two skips ends a series. If each Receive did, or the Ack of any later event, a
+	// bad release that filters a few events could skip a whole stream. Pausing the partition at the limit instead would
+	// need an operator after each repair.
 	previous, next, hasPrevious := d.window.neighbors(at.SequenceNumber())
 	if hasPrevious {
 		return int(seqset.Count(d.window.skipped, previous, next))

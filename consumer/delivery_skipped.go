@@ -19,6 +19,9 @@ import (
 // Only a success of the same event deletes a record. A checkpoint that merely passes it proves nothing, because a
 // forward reset does that too. Each run lists the records. A flag in the checkpoint would save that read, but every
 // tool that moves a checkpoint back would have to set it.
+//
+// The same event means the same sequence number and generation. Offsets are not compared, because "tenure event skip"
+// records none. Plain handlers and workers have only checkpoints, so they never delete a record.
 
 // maxDeletions keeps a checkpoint within etcd's limits for a transaction, however large the batch is.
 const maxDeletions = 100

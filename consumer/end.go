@@ -39,6 +39,9 @@ const (
 // that is failing or paused, so give ctx a deadline. If it stops before the end, its error names the partitions that
 // are behind, and wraps ctx's cause. The errors of a failing partition are only in the log.
 //
+// If all checkpoints are already at the end, it returns without joining the group. So it does for a stream without
+// partitions.
+//
 // A consumer runs once: a second call of RunToEnd or Run fails.
 //
 // Between its runs, the group looks like a dead fleet to the monitor. Give it a limit with "tenure group stuck-after".

@@ -20,8 +20,14 @@ import (
 // forgets them as if they were handled. The window (loop_window.go) then holds the checkpoint back until they are
 // acknowledged.
 //
+// A Loop is a kind of consumer, and not a reader for a plain handler, because the memory limit, the lag, readiness and
+// added partitions all belong to the process.
+//
 // The program states ackWait, because the consumer cannot infer it. A handler that keeps receiving and acknowledges
 // nothing may be writing a large file, or its destination may be down.
+//
+// No method acknowledges up to a position. A callback would pass that of its own event, although an earlier one is
+// still in flight.
 //
 // Neither a skip nor a Nack waits for the acknowledgements of earlier events. Pending skips would fill the memory and
 // use up the drain, and a snapshot could pass the event meanwhile.

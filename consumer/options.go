@@ -24,6 +24,9 @@ type Options struct {
 	// of the retry. It then uses an attempt, or the events of its batch are tried one by one. A minute later,
 	// [Consumer.Alive] fails. Opening a ledger, and its methods other than Apply, get at least a minute.
 	//
+	// The deadline costs each call a few microseconds and allocations, which matters only for a handler that does almost
+	// nothing. Without StallLimit, there is no such cost.
+	//
 	// In a [Loop], StallLimit applies only to OnSkip, and to the time before the first Receive, for which it is at least a
 	// minute. After that, the Loop's own ackWait applies.
 	balancer.Options
@@ -71,6 +74,9 @@ type Options struct {
 	//
 	// It also caps the batch size, and concurrent batches share a quarter of it. The events in running calls count, so a
 	// value below Concurrency limits the calls, and New logs a warning.
+	//
+	// A low value can fill etcd. While a key fails, each checkpoint repeats the growing list of the events that have
+	// passed it.
 	//
 	// For a [Loop], only the acknowledged events before the oldest unacknowledged one count. Receive waits for the
 	// checkpoint at this limit, or after one CheckpointInterval's worth. Ack does not wait, so a crash can also repeat the

@@ -69,6 +69,8 @@ func (p *Partition) CountDuplicates(events int) {
 // A handler that has not processed its events must still return an error. From now on, the errors of all handler calls
 // are treated as [tenure.Transient]: they use up no attempt, and no further event is skipped.
 func (p *Partition) FailConsumer(err error) {
+	// This is a method, and not an error that a callback returns. The meaning of such an error would depend on the
+	// callback, and on how it combines with tenure.Permanent and with the splitting of batches.
 	if err == nil {
 		err = errors.New("consumer: Partition.FailConsumer was called with a nil error")
 	}

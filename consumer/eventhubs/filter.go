@@ -50,6 +50,8 @@ func (f *filter) isOld(event *azeventhubs.ReceivedEventData) bool {
 	}
 
 	// After a forced failover, a new event may have an old number. That must pause the partition, and not get lost.
+	//
+	// The enqueued time decides, because with geo-replication, offsets are opaque.
 	return event.SequenceNumber <= f.lastNumber && !event.EnqueuedTime.After(f.lastTime)
 }
 

@@ -11,6 +11,8 @@ import (
 // record, and would apply every event again. The stream's generation reveals that, because it stays the same.
 //
 // The check is in the database, because etcd does not show that two groups write to the same destination.
+//
+// A consumer without a ledger has no such check, because a new group that reads the same hub is ordinary.
 
 // findAlias is an SQL expression for a group that has the record of partition $2 and generation $3, and differs from
 // the group $1 only in its namespace. It is empty if there is none, or if $1 has a record to continue. $4 is as $5 in

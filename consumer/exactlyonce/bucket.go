@@ -10,6 +10,10 @@ package exactlyonce
 // It is not part of the primary key, or Postgres would accept the same row in two buckets. It is not a generated
 // column, or "insert … select *" could not copy rows back. A lookup by ctid needs no column, but a call that fills
 // holes checks rows that other calls are moving.
+//
+// The cost still grows under an old snapshot, at about a fiftieth of the rate. An update that changes the bucket, or
+// finds its page full, writes to the unique indexes, whose check visits all versions. So does a takeover. And Postgres
+// scans a table of a few pages sequentially, until autovacuum notices that it has grown.
 
 // bucketOf returns the SQL expression for the bucket of a row that has been updated the given number of times.
 func bucketOf(updates string) string { return `(` + updates + `) / 256` }

@@ -19,6 +19,9 @@ type budget struct {
 
 // budgets has an entry for a pool only while a call uses it, so it keeps no pool alive.
 //
+// With a budget for each Database, two of them on one pool would leave no connection free. Rejecting the second would
+// need this table too, and packages could not use a pool independently.
+//
 //nolint:gochecknoglobals // It stands in for a field of the pool, which is all that two databases have in common.
 var budgets = struct {
 	sync.Mutex

@@ -32,6 +32,9 @@
 // Pass the function's context to every statement and query. A function that is still running one second after its
 // context is canceled loses its connection, so that it blocks neither the next owner nor the pool's Close.
 //
+// That covers only the transaction's connection. One that the function acquires from a pgx pool itself, and uses
+// without its context, still blocks Close.
+//
 // StallLimit is the deadline of each transaction, from the moment it has its connection. A function that returns later
 // is rolled back, and fails with balancer.ErrStalled even if it returns nil. The rules below apply to its error, so a
 // statement that the deadline interrupts is transient, except in [Steps]. The wait for a connection or a takeover may

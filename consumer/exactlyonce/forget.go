@@ -16,6 +16,9 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 	// If an earlier owner is paused just before this transaction, it sends it after we have applied new events with the
 	// same numbers. They must not be forgotten, so the request is recorded in the same transaction, and is carried out
 	// only once.
+	//
+	// A request that no owner has carried out yet is not recorded. So if an operator withdraws it, by deleting or
+	// importing the checkpoint, an owner that was paused just before this transaction may still carry it out.
 	register := statement{
 		sql: l.db.sql(`with added as (
 			insert into :forget (request) values ($1) on conflict do nothing returning 1)

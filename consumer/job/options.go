@@ -18,6 +18,9 @@ type Options struct {
 	// group. A part frees its slot during a RetryAfter of 10 s or more, and during each backoff from its fourth failure in
 	// a row. A process sets aside at most 4 × Capacity parts for their backoff, and each retry needs a slot.
 	//
+	// So an outage whose errors are not transient can fail up to five parts for each slot. After an outage, the parts
+	// that were set aside stay with their process, and may wait behind long ones while other processes are idle.
+	//
 	// StallLimit is the deadline of each call. A call that returns later fails with [balancer.ErrStalled], even if it
 	// returns nil, and is retried like any other: it counts as an attempt unless its error is transient. If it is still
 	// running 5 s after its deadline, it always counts, and the part is restarted once it has returned. For an

@@ -6,6 +6,9 @@
 //
 // Admission has no effect on safety, which rests on the trust clock and on fences.
 //
+// Handlers, the steps of jobs, the methods of ledgers other than Close, and the fetch of Poll pass the gate. A reader's
+// Read does not, because it mostly blocks until there are events.
+//
 // A semaphore would not do. It cannot tell a call that computes from one that hangs, so a few hung calls would stop all
 // partitions. The gate limits only the start of calls, and cannot hold back the program's own goroutines.
 //
