@@ -1,5 +1,8 @@
 // Package advice defines the next step that an error or a finding suggests: a text and a command.
 //
+// The command is separate from the text, because one that a screen has to find in a sentence often cannot be pasted.
+// Errors and logs of the libraries still have their commands in prose.
+//
 // TestAdvice_CommandsWork in cmd/tenure/e2e runs every command, and fails for a call of [Run] that it has no case for.
 package advice
 

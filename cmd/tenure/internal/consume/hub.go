@@ -120,6 +120,9 @@ func (c *Client) PartitionIDs(ctx context.Context) ([]string, error) {
 
 // CheckConsumerGroup returns an error if the hub lacks the client's consumer group, or if a processor reads the
 // partition in it. Only a link can tell.
+//
+// If the partition is empty, a link that is not rejected within rejectionWait counts as a success. A wrong name goes
+// unnoticed if the hub has a consumer group of that name.
 func (c *Client) CheckConsumerGroup(ctx context.Context, partition string) error {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()

@@ -188,6 +188,9 @@ func (o *output) adaptSize(wasUnread bool) {
 // canceled first. It fails if the reader has closed the pipe, because the reader may not have handled what it read.
 func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err error) {
 	// A fast reader takes microseconds, so the first polls are more frequent.
+	//
+	// Go's timers take about a millisecond. Blocking the thread instead would shorten an event's delay a little, but slow
+	// a backlog down.
 	poll := readInterval / 16
 
 	for {

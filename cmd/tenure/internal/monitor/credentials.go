@@ -36,6 +36,9 @@ var errNoConnectionString = errors.New("there is no connection string")
 
 // Open implements [Credentials].
 //
+// Its clients get nil as their log of auth failures, because a hub must not fail the monitor's liveness probe. A
+// restart fixes no key, and it resets the clocks of all stuck partitions, which would then never reach their limits.
+//
 //nolint:ireturn // The interface requires it.
 func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	// A command without a namespace uses that of its connection string. Here, the name would be a second one for that hub,

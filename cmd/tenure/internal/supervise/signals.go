@@ -10,6 +10,9 @@ import (
 
 // By default, systemd stops a service by signaling all its processes. A worker that handles the signal usually exits
 // with status 0, however far it has come. This file decides whether that may have happened to the worker of a job.
+//
+// Workers are not started with SIGTERM ignored, because their children would inherit that. It would break "timeout",
+// and any other program that stops a child.
 
 const (
 	// The pauses between two looks at whether a worker ignores SIGTERM double from the first to the last.

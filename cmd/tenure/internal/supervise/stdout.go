@@ -36,6 +36,8 @@ var errNotPrinted = errors.New("the worker's standard output is not printed")
 // we read it, each of their bytes is either in the first pipe, or has been read from it. The sum of both counts is
 // therefore a barrier: once the copier has handled that many bytes, the lines are printed. The barrier does not move,
 // so a worker that keeps writing cannot delay its checkpoint forever.
+//
+// There is a barrier for each checkpoint that is stored. One for each line on descriptor 3 would need a queue.
 type stdoutCopier struct {
 	from  *os.File                        // our end of the worker's descriptor 1
 	write func(line []byte) error         // prints a line

@@ -234,6 +234,9 @@ func (w *worker) awaitStart() {
 
 // endUnusedResponses closes descriptor 4 when the worker has closed descriptor 3 and has all its responses. Otherwise a
 // worker that reads them until EOF would never exit.
+//
+// A worker that keeps descriptor 3 open gets no EOF. Guessing from /proc that it only waits for one would work only on
+// Linux, and only for the event loops that we know.
 func (w *worker) endUnusedResponses() {
 	// The relay's next line if the previous check found the worker waiting for EOF, and otherwise 0.
 	previous := 0

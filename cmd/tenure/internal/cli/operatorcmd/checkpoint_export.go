@@ -125,6 +125,8 @@ const (
 //
 // Writing several spellings would leave a stale copy that stops the next import, and would still miss capitals that the
 // operator has not typed.
+//
+// A wrong choice goes unnoticed if the container has no blobs of the group. The fleet then finds no checkpoints.
 func checkNames(names, text string) error {
 	if names == lowercaseNames {
 		return nil

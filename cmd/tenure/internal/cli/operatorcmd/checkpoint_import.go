@@ -319,6 +319,8 @@ func (s *groupScope) importAll(f *importFlags, targets []target, areBlobs bool) 
 	}
 
 	// If an owner that --force displaces has stored another checkpoint meanwhile, that must not be lowered either.
+	//
+	// An import from a file does lower checkpoints, because that is how commands are undone.
 	if areBlobs && !f.allowRewind {
 		r.onlyForward = true
 		r.derive = func(_ *groups.Snapshot, t target) (tenure.Checkpoint, error) { return t.Checkpoint, nil }
