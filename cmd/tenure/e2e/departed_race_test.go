@@ -76,3 +76,25 @@ func TestCheckpointDelete_RemovedFinishesWhileListChanges(t *testing.T) {
 	require.NoError(t, <-finished)
 	require.Zero(t, s.count(billingKeys+"checkpoint/t"))
 }
+
+// The lines of spared partitions are already printed, and the suggested undo would move those partitions back. The
+// operator can omit only the lines of those that the command names.
+func TestCheckpointDelete_RemovedNamesAllThatItSpares(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.putMany(billingKeys+"checkpoint/t%03d", 200, `{"sequence_number":1}`)
+
+	r, err := s.runWith("checkpoint delete orders/billing --removed", func(noted string, _ func()) {
+		if strings.HasPrefix(noted, "62 of 200 checkpoints deleted") {
+			s.putMany(billingKeys+"control/pause/t19%d", 10, `{}`)
+		}
+	})
+	require.NoError(t, err)
+	require.Equal(t, 10, s.count(billingKeys+"checkpoint/t"))
+
+	for i := range 10 {
+		if id := fmt.Sprintf("t19%d", i); strings.Contains(r.stdout, id) {
+			require.Contains(t, r.stderr, id, "the undo has its line")
+		}
+	}
+}

@@ -76,7 +76,7 @@ func (s *groupScope) deletePage(r rewrite, deleted *progress) error {
 	spared, err := s.store.DeleteDeparted(s.ctx, r.since, ids, deleted.add)
 	if len(spared) > 0 {
 		s.Notef("--removed spares partitions that were listed, abandoned, paused or pinned meanwhile: %s. "+
-			"Omit their lines from an undo.", inspect.Some(spared, 8))
+			"Omit their lines from an undo.", inspect.Some(spared, len(spared)))
 	}
 
 	return explainRewrite(err, false)

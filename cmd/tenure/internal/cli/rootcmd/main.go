@@ -50,7 +50,7 @@ func Run(args []string, stdout, stderr io.Writer, lookup cli.LookupEnv) int {
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
 
-	a := &cli.App{Stdout: stdout, Stderr: stderr, Lookup: lookup, Log: zap.NewNop()}
+	a := &cli.App{Stdout: stdout, Stderr: stderr, IsAttended: cli.IsTerminal(stderr), Lookup: lookup, Log: zap.NewNop()}
 	a.Etcd.AuthFailures = &a.AuthFailures
 
 	root := New(a)
