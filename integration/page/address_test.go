@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -285,4 +286,79 @@ func TestPage_DoesNotTypeUnderPanel(t *testing.T) {
 		document.elementFromPoint(box.left + 20, box.top + 8).tagName;
 	}`, &onTop)
 	require.Equal(t, "INPUT", onTop)
+}
+
+func TestPage_TileOfPausesListsWhatItCounts(t *testing.T) {
+	t.Parallel()
+
+	for name, change := range map[string]func(f *fakeGroup){
+		"abandoned": func(f *fakeGroup) {
+			f.checkpoint("gone", 1)
+			f.put("control/abandoned", map[string]any{"partitions": []string{"gone"}, "counted": 1})
+			f.put("control/pause/gone", map[string]any{"set_by": "ann", "set_at": time.Now()})
+		},
+		"lost": func(f *fakeGroup) {
+			f.put("control/pause/2", map[string]any{"lost": true, "failed": true, "set_at": time.Now()})
+			f.release("2")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, b, _, _ := start(t, 4)
+			change(f)
+			f.put("control/pause/1", map[string]any{"set_by": "ann", "set_at": time.Now()})
+			f.release("1")
+
+			b.Open("#/" + group)
+			b.Shows("#findings", "by ann")
+			b.Await(`/^1\t.*paused/m.test(document.querySelector("#partitions").innerText)`)
+			b.Click(`#sums a[href*="paused"]`)
+			b.Shows("#partitions .pager", "matching")
+
+			var counted, listed int
+			b.Run(`Number(document.querySelector('#sums a[href*="paused"]').innerText)`, &counted)
+			b.Run(`document.querySelectorAll("#partitions tbody tr").length`, &listed)
+			require.Equal(t, counted, listed)
+		})
+	}
+}
+
+func TestPage_FiltersThatBeginWithState(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 4)
+	f.own("state:ca", owner(0), "", "")
+	f.put("control/pause/1", map[string]any{"set_by": "ann", "set_at": time.Now()})
+	f.release("1")
+
+	b.Open("#/" + group)
+	b.Shows("#sums", "4 of 5")
+
+	for _, filter := range []string{"state:%20paused", "state:c"} {
+		b.Open("#/" + group)
+		b.Lacks("#partitions", "match")
+		b.Open("#/" + group + "?filter=" + filter)
+		b.Shows("#partitions", "match")
+
+		var shown string
+		b.Run(`document.querySelector("#partitions").innerText`, &shown)
+		assert.Contains(t, shown, "1 matching", filter)
+	}
+}
+
+func TestPage_TileGoesToTableAgain(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 60)
+	f.put("control/pause/1", map[string]any{"set_by": "ann", "set_at": time.Now()})
+	f.release("1")
+
+	b.Look(1280, 600, false)
+	b.Open("#/" + group)
+	b.Click("#sums a")
+	b.Await("scrollY > 0")
+
+	b.Run("scrollTo(0, 0)", nil)
+	b.Await("history.state.top === 0")
+	b.Click("#sums a")
+	b.Await("scrollY > 0")
 }

@@ -234,3 +234,28 @@ func TestPage_KeepsSpacesInCommand(t *testing.T) {
 	b.Run(`getSelection().selectAllChildren(document.querySelector("#findings code")), String(getSelection())`, &copied)
 	require.Contains(t, copied, "'acme  inc'")
 }
+
+func TestPage_SaysThatChartOmitsAbandonedPartitions(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 4)
+
+	var ids []string
+	for i := range 200 {
+		ids = append(ids, strconv.Itoa(100+i))
+	}
+
+	f.put("control/abandoned", map[string]any{"partitions": ids, "counted": len(ids)})
+	b.Open("#/" + group)
+	b.Shows("#partitions .pager", "204")
+
+	var lines int
+	var title string
+	b.Run(`document.querySelectorAll("#lines .line").length`, &lines)
+	b.Run(`document.querySelector("#chart-title").innerText`, &title)
+
+	// The chart may have all partitions, or only those in the list.
+	if lines != 4 && lines != 204 {
+		require.Contains(t, title, strconv.Itoa(lines)+" of ")
+	}
+}

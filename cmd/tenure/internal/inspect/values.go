@@ -40,7 +40,8 @@ func ageValue(now, then time.Time) float64 {
 		return unknownValue
 	}
 
-	return max(0, now.Sub(then).Seconds())
+	// With fractions, rows that show the same age would change places at each refresh.
+	return max(0, now.Sub(then).Truncate(time.Second).Seconds())
 }
 
 func optionalValue(n *int64) float64 {

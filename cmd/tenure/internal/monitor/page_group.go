@@ -37,6 +37,9 @@ type groupContent struct {
 	Chart    []chartLine     `json:"chart"`
 	Outages  []outage        `json:"outages"`
 
+	// Total is the number of partitions that the chart could have. Unlike the summary, it counts those that have left.
+	Total int `json:"total"`
+
 	// These depend on the query.
 	Members    rows[memberRow]    `json:"members"`
 	Partitions rows[partitionRow] `json:"partitions"`
@@ -103,6 +106,7 @@ func (g *groupLook) addSummary() {
 	c := &g.common
 	c.Summary = groupRowOf(g.Summary)
 	c.Rate = g.Rate
+	c.Total = g.Len()
 
 	c.Changes = g.Changes
 	for i := range c.Changes {

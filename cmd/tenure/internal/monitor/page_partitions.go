@@ -85,9 +85,20 @@ func (g *groupLook) partitionTable() *table[inspect.Partition] {
 			"state":      func(p inspect.Partition) sortKey { return byText(g.StateOf(p, g.Names)) },
 		},
 		search: func(p inspect.Partition) searchable {
+			words := g.StateOf(p, g.Names)
+			details := strings.TrimSpace(words + "\n" + g.Why(p, g.Names, g.at))
+
+			// A tile links to a state, so this must agree with the counts of [inspect.Group].
+			switch {
+			case p.Condition.IsUnlisted():
+				words = p.Condition.State
+			case p.IsPaused():
+				words += " " + inspect.Paused
+			}
+
 			return searchable{
 				name: strings.ToLower(p.ID), owner: owners[p.OwnerID],
-				state: strings.ToLower(g.StateOf(p, g.Names)), details: strings.ToLower(g.Why(p, g.Names, g.at)),
+				state: strings.ToLower(words), details: strings.ToLower(details),
 			}
 		},
 	}

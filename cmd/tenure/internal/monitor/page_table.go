@@ -39,10 +39,11 @@ type sortKey struct {
 // searchable is what a filter looks at in a row, in lower case.
 type searchable struct{ name, owner, state, details string }
 
-// contains reports whether a row matches a filter. One like "state:paused" looks only at the state.
+// contains reports whether a row matches a filter. One like "state:paused" selects a state.
 func (s searchable) contains(filter string) bool {
-	if state, isState := strings.CutPrefix(filter, "state:"); isState {
-		return strings.Contains(s.state, state)
+	state, isState := strings.CutPrefix(filter, "state:")
+	if isState && strings.Contains(s.state, strings.TrimSpace(state)) {
+		return true
 	}
 
 	return strings.Contains(s.name, filter) || strings.Contains(s.owner, filter) ||

@@ -35,12 +35,12 @@ const maxOwners = 16;
  * @returns {View}
  */
 export function chartView(address, group, now, isFrozen) {
-  const { chart, owners, summary } = group;
+  const { chart, owners, total } = group;
   const minutes = lengths.includes(address.minutes) ? address.minutes : defaultLength;
   const shown = { from: now - Number(minutes) * 60_000, to: now };
 
   const lines = chart.map((line) => ({ partition: line.partition, bars: barsOf(line, group.outages, shown) }));
-  const isSome = summary.partitions > chart.length;
+  const isSome = total > chart.length;
 
   /** @param {string} length */
   const lengthLink = (length) => {
@@ -67,7 +67,7 @@ export function chartView(address, group, now, isFrozen) {
       <div class="bar">
         <h2 id="chart-title">
           Owners over time
-          ${isSome && html`<small>${chart.length} of ${count(summary.partitions)} partitions, problems first</small>`}
+          ${isSome && html`<small>${chart.length} of ${count(total)} partitions, problems first</small>`}
         </h2>
         <nav id="lengths" aria-label="How far back">${lengths.map(lengthLink)}</nav>
       </div>

@@ -26,13 +26,27 @@ export function summaryView(address, group, now) {
   const g = group.summary;
   const [first, ...rest] = g.job ? jobTiles(g) : streamTiles(group, now);
 
+  /**
+   * If the address has that filter already, the link alone would do nothing.
+   * @param {MouseEvent & {currentTarget: HTMLAnchorElement}} event
+   */
+  const showTable = (event) => {
+    if (event.currentTarget.href === location.href) {
+      document.querySelector(".listing")?.scrollIntoView();
+    }
+  };
+
   /** @param {Tile} tile */
-  const tileView = ({ title, text, isBad, state }) => html`
-    <div key=${title} class=${isBad ? "bad" : ""}>
-      <dt>${title}</dt>
-      <dd>${state ? html`<a href=${linkTo({ ...address, filter: `state:${state}`, page: "" })}>${text}</a>` : text}</dd>
-    </div>
-  `;
+  const tileView = ({ title, text, isBad, state }) => {
+    const link = linkTo({ ...address, filter: `state:${state}`, page: "" });
+
+    return html`
+      <div key=${title} class=${isBad ? "bad" : ""}>
+        <dt>${title}</dt>
+        <dd>${state ? html`<a href=${link} onClick=${showTable}>${text}</a>` : text}</dd>
+      </div>
+    `;
+  };
 
   return html`
     <dl id="sums">${[first, ...troubleTiles(g), ...rest, ...limitTiles(group)].map(tileView)}</dl>

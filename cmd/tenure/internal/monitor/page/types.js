@@ -65,6 +65,7 @@
  * @property {Finding[]} findings
  * @property {{time: string, text: string, is_failure?: boolean}[]} changes
  * @property {ChartLine[]} chart
+ * @property {number} total
  * @property {{from: string, to: string}[]} outages
  * @property {Owners} owners
  * @property {Rows<MemberRow>} [members] absent while it is loading
