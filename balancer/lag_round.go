@@ -43,6 +43,7 @@ func (before lagCalls) of(runs []*handlerRun) lagCalls {
 // If one of several brokers does not answer, the calls for its partitions end up with all slots, and hide the lag of
 // the others. So an overdue call gives up its slot. But a source that is slow or down as a whole must not get more
 // calls, because handlers may need its connections. So that takes proof that the source answers others much faster.
+// If only some partitions become slow, each looks dead once, so the source gets one burst of more than maxLagCalls.
 type lagRound struct {
 	interval time.Duration
 	slots    chan struct{}
@@ -113,6 +114,9 @@ func (l *lagRound) acquire(last *lagCall) (release func()) {
 }
 
 // overdueAfter returns how long a call keeps its slot. The caller must hold the mutex.
+//
+// If healthy calls take over half the interval, none is overdue within its round. That round then finds no more dead
+// partitions than it has slots.
 func (l *lagRound) overdueAfter() time.Duration {
 	return max(l.interval/overdueLagFraction, overdueLagFactor*l.slowest)
 }

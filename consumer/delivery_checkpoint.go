@@ -54,7 +54,8 @@ func (d *delivery[T]) markSuccess() {
 	d.run.Succeeded()
 }
 
-// markChange has any other change stored in the background, such as a failed attempt.
+// markChange has any other change stored in the background, such as a failed attempt. It is no success, or a member
+// whose calls all fail would be ready.
 func (d *delivery[T]) markChange() {
 	// If the machine was suspended for longer than the lease, a call may look as if it had failed or stalled. Err reads
 	// the trust clock and then cancels the context, so that the member ignores the mark.

@@ -100,7 +100,8 @@ func commit[Tx any](ctx context.Context, conn connection[Tx]) (outcome, error) {
 	case isFromPostgres && causeOf(err) == byFunction: // such as a deferred constraint
 		return rolledBack, err
 	case errors.Is(err, errCommitRefused), errors.Is(err, errUnread), errors.Is(err, errEnded), isUnencodable(err):
-		// The function is at fault, but nothing proves that the transaction was rolled back.
+		// The function is at fault, but nothing proves that the transaction was rolled back. So rows that it has left
+		// open, or a batch that pgx cannot encode, cause a takeover, as a lost connection does.
 		return unknown, err
 	case isFromPostgres:
 		return unknown, fmt.Errorf("commit: %w", err)

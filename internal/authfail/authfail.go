@@ -79,7 +79,8 @@ func (l *Log) Err() error {
 	return errors.Join(errs...)
 }
 
-// Reporter is the Auth of an etcd client from package connect, which monitors the connection.
+// Reporter is the Auth of an etcd client from package connect, which monitors the connection. A member asks its
+// client, because a program that had to pass this to package health could forget to.
 type Reporter interface {
 	AuthFailures() *Log
 }
