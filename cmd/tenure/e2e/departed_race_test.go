@@ -45,7 +45,7 @@ func TestCheckpointDelete_RemovedSparesChangesWithinPage(t *testing.T) {
 			})
 
 			require.NoError(t, err)
-			r.require(t, exitOK, "meanwhile: t199.", "199 deleted")
+			r.require(t, exitOK, `meanwhile: "t199".`, "199 deleted")
 			require.NotEmpty(t, s.stored(billingKeys+"checkpoint/t199"))
 			require.Equal(t, 1, s.count(billingKeys+"checkpoint/t"))
 		})
@@ -94,7 +94,7 @@ func TestCheckpointDelete_RemovedNamesAllThatItSpares(t *testing.T) {
 
 	for i := range 10 {
 		if id := fmt.Sprintf("t19%d", i); strings.Contains(r.stdout, id) {
-			require.Contains(t, r.stderr, id, "the undo has its line")
+			require.Contains(t, r.stderr, `"`+id+`"`, "the undo has its line")
 		}
 	}
 }

@@ -40,8 +40,8 @@ func ageValue(now, then time.Time) float64 {
 		return unknownValue
 	}
 
-	// With fractions, rows that show the same age would change places at each refresh.
-	return max(0, now.Sub(then).Truncate(time.Second).Seconds())
+	// With fractions, busy rows would change places at each refresh. If we truncated the age, so would idle ones.
+	return max(0, now.Sub(then.Truncate(time.Second)).Seconds())
 }
 
 func optionalValue(n *int64) float64 {

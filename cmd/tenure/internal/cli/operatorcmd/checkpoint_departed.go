@@ -3,6 +3,8 @@ package operatorcmd
 import (
 	"cmp"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -76,7 +78,7 @@ func (s *groupScope) deletePage(r rewrite, deleted *progress) error {
 	spared, err := s.store.DeleteDeparted(s.ctx, r.since, ids, deleted.add)
 	if len(spared) > 0 {
 		s.Notef("--removed spares partitions that were listed, abandoned, paused or pinned meanwhile: %s. "+
-			"Omit their lines from an undo.", inspect.Some(spared, len(spared)))
+			"Omit their lines from an undo.", strings.Join(lists.Map(spared, strconv.Quote), " "))
 	}
 
 	return explainRewrite(err, false)
