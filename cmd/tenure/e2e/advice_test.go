@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli/rootcmd"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/integration/testkit"
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/record/ledger"
 )
 
@@ -401,6 +402,27 @@ func recordCases() map[string]func(*situation) {
 			_, remedy, _ := strings.Cut(report, "no compaction frees them")
 			s.followIn(remedy, "tenure checkpoint delete")
 			require.Zero(s.t, s.records.count(billingKeys+"checkpoint/"))
+		},
+		"partition that an operator has paused": func(s *situation) {
+			s.put("control/partitions", `{"partitions":["0"]}`)
+			s.put("control/pause/0", `{"reason":"unpaid"}`)
+
+			s.follow(showGroup, "tenure partition resume")
+			s.cured(showGroup, "unpaid")
+		},
+		"more findings than the monitor's page shows": func(s *situation) {
+			for i := range 12 {
+				s.put(fmt.Sprintf("checkpoint/%d", i), "corrupt")
+			}
+
+			s.put("control/partitions", `{"partitions":["0"]}`)
+			address := etcdtest.FreeAddress(s.t)
+			s.fleet.start("monitor", "--metrics-addr", address).logged("serving page", 1)
+
+			const step, line = "To see them:", "tenure group show local/orders/billing"
+			awaitServed(s.t, "http://"+address+"/state?group=local/orders/billing", step+`","command":"`+line+`"`)
+			require.Equal(s.t, 12, strings.Count(s.output(showGroup), "/checkpoint/"))
+			s.followed = append(s.followed, step+"\n"+line)
 		},
 		"list with a missing page": func(s *situation) {
 			s.put("checkpoint/0", `{"sequence_number":1}`)

@@ -213,7 +213,7 @@ func (s *survey) request(method, server, path string) (int, string) {
 	return response.StatusCode, text.String()
 }
 
-func partitionQuery(name string) string { return "?partition=0&group=fails/" + name }
+func partitionQuery(name string) string { return "?partition=0&group=local/fails/" + name }
 
 // requireConfidential waits until --public-errors shows a text and the marker at a path. Then it crawls.
 func (s *survey) requireConfidential(name, path, text string) {
