@@ -303,6 +303,8 @@ func TestPage_TileOfPausesListsWhatItCounts(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
 			f, b, _, _ := start(t, 4)
 			change(f)
 			f.put("control/pause/1", map[string]any{"set_by": "ann", "set_at": time.Now()})
