@@ -65,6 +65,13 @@ func (a *apart) storeGroups(t *testing.T, prefix string, ids []string, copies in
 	}
 
 	a.commit(t, puts)
+
+	// "tenure partition show" makes etcd scan its history, which would be mostly that of the members above.
+	now, err := a.client.Get(t.Context(), prefix)
+	require.NoError(t, err)
+
+	_, err = a.client.Compact(t.Context(), now.Header.Revision, clientv3.WithCompactPhysical())
+	require.NoError(t, err)
 }
 
 // recordsOfRunningGroup runs members until each partition has an owner and a checkpoint.
