@@ -420,7 +420,7 @@ func recordCases() map[string]func(*situation) {
 			s.fleet.start("monitor", "--metrics-addr", address).logged("serving page", 1)
 
 			const step, line = "To see them:", "tenure group show local/orders/billing"
-			awaitServed(s.t, "http://"+address+"/state?group=local/orders/billing", step+`","command":"`+line+`"`)
+			awaitBody(s.t, "http://"+address+"/state?group=local/orders/billing", step+`","command":"`+line+`"`)
 			require.Equal(s.t, 12, strings.Count(s.output(showGroup), "/checkpoint/"))
 			s.followed = append(s.followed, step+"\n"+line)
 		},
