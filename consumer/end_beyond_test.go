@@ -11,6 +11,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/consumertest"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
@@ -32,6 +34,30 @@ func TestRunToEnd_RemembersTruncation(t *testing.T) {
 
 		// The next night, only the pause shows that 50 events are new.
 		require.ErrorContains(t, <-w.runToEnd(s, w.each(nil)), `needs "tenure checkpoint truncate"`)
+
+		w.truncate(49)
+		w.resume()
+		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
+		require.Len(t, w.handled(), 150)
+	})
+}
+
+func TestRunToEnd_RemembersTruncationOfPausedPartition(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("g", 0, 99)
+		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
+
+		// Ann pauses the partition for an hour, and the stream is restored to event 49.
+		pause := groups.Control{SetBy: "ann", Reason: "maintenance", ExpiresAt: time.Now().Add(time.Hour)}
+		require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, pause, "0"))
+		s.set("g", 0, 49)
+		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), new(*consumer.TruncatedError))
+
+		// By the next night, the stream has grown back, and her pause would have expired.
+		s.set("g", 0, 99)
+		pass(2 * time.Hour)
+		require.ErrorContains(t, <-w.runToEnd(s, w.each(nil)), `needs "tenure checkpoint truncate"`)
+		require.Contains(t, w.snapshot(w.operator()).Controls.Paused["0"].Reason, "already paused by ann: maintenance")
 
 		w.truncate(49)
 		w.resume()

@@ -37,9 +37,12 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 	return err
 }
 
-// PauseAtCheckpoint pauses a partition because of its checkpoint in a snapshot, and reports whether it has. It keeps an
-// existing pause. It also does nothing if the checkpoint has changed, because an operator may have dealt with the
-// cause.
+// PauseAtCheckpoint pauses a partition because its checkpoint in a snapshot is beyond a truncation, and reports whether
+// it has. It does nothing if a pause already records a truncation, or if the checkpoint has changed, because an
+// operator may have dealt with the cause.
+//
+// It replaces any other pause. Suppose that Ann has paused the partition, and the stream is restored and grows back. If
+// her pause stayed, she could resume the partition, and it would miss the new events up to its checkpoint.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) PauseAtCheckpoint(
@@ -53,15 +56,33 @@ func (s *Store) PauseAtCheckpoint(
 
 	keys := s.Session.Keys
 	key := keys.Control(since.Group, string(Pause), partition)
-	unchanged := []clientv3.Cmp{
-		txn.Unchanged(key, 0),
-		txn.Unchanged(keys.Key(since.Group, record.KindCheckpoint, partition), since.Written[partition]),
+	isSameCheckpoint := txn.Unchanged(keys.Key(since.Group, record.KindCheckpoint, partition), since.Written[partition])
+
+	pause := control
+	var replaced int64 // the ModRevision of the existing pause
+
+	for {
+		unchanged := []clientv3.Cmp{txn.Unchanged(key, replaced), isSameCheckpoint}
+		put := clientv3.OpPut(key, string(record.Encode(pause)))
+
+		result, err := s.Session.Txn.Commit(ctx, unchanged, []clientv3.Op{put}, []clientv3.Op{clientv3.OpGet(key)})
+		if err != nil || result.Succeeded {
+			return err == nil, err
+		}
+
+		found := result.Record(0)
+		existing, err := record.Decode[Control](found.GetValue())
+		if found.GetModRevision() == replaced || existing.Survived != "" {
+			return false, nil
+		}
+
+		// Whoever resumes the partition must know that this ends the other pause too.
+		replaced = found.GetModRevision()
+		pause = control
+		if err == nil {
+			pause.Reason += ". It was already " + existing.PausedBy()
+		}
 	}
-
-	put := clientv3.OpPut(key, string(record.Encode(control)))
-	result, err := s.Session.Txn.Commit(ctx, unchanged, []clientv3.Op{put}, nil)
-
-	return err == nil && result.Succeeded, err
 }
 
 // PausedAt reads the revision of a partition's pause, or 0 if it is not paused.
