@@ -79,7 +79,10 @@ func (m *nodes) Leader() int {
 	return leader
 }
 
-var errExited = errors.New("the process has exited")
+var (
+	errExited   = errors.New("the process has exited")
+	errNotReady = errors.New("not ready")
+)
 
 // await polls until ready returns true. It fails if exited is closed first, or after startTimeout.
 func await(exited <-chan struct{}, ready func() bool) error {
@@ -92,7 +95,7 @@ func await(exited <-chan struct{}, ready func() bool) error {
 		case <-exited:
 			return errExited
 		case <-timeout:
-			return fmt.Errorf("not ready after %v", startTimeout)
+			return fmt.Errorf("%w after %v", errNotReady, startTimeout)
 		}
 	}
 	return nil

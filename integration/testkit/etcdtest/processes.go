@@ -140,6 +140,10 @@ func StartEtcdBinary(tb testing.TB, binary string, n int, options ...Option) *Pr
 // startProcesses passes each node's configuration file both as the last argument and in the environment.
 func startProcesses(tb testing.TB, command []string, n int, options []Option) *Processes {
 	tb.Helper()
+
+	// A node that runs the tests instead of etcd would start further nodes, without end.
+	require.Empty(tb, os.Getenv(memberEnv), "this process should be an etcd node: call etcdtest.RunMember in TestMain")
+
 	p := &Processes{nodes: nodes{tb: tb}}
 	tb.TempDir() // It must be removed after the nodes have stopped.
 	tb.Cleanup(p.killAll)
@@ -154,9 +158,16 @@ func startProcesses(tb testing.TB, command []string, n int, options []Option) *P
 			return p
 		}
 		p.killAll()
-		if !strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) || try == maxStartTries {
+
+		// Very rarely, one node of a new cluster never becomes ready, although the others have a quorum. Only etcd's own
+		// code has run by then, so that says nothing about the test. A second such start points to its configuration.
+		isFirstHang := errors.Is(err, errNotReady) && try == 1
+		isPortTaken := strings.Contains(err.Error(), syscall.EADDRINUSE.Error())
+		if (!isFirstHang && !isPortTaken) || try == maxStartTries {
 			tb.Fatalf("etcdtest: start etcd: %v", err)
 		}
+
+		tb.Logf("etcdtest: start etcd (will retry): %v", err)
 	}
 }
 
@@ -190,14 +201,19 @@ func startAll(all []*process) error {
 	}
 	for _, m := range all {
 		err := await(m.child.Exited(), func() bool { return isHealthy(m.cfg.ListenClientUrls[0].String()) })
-		if errors.Is(err, errExited) {
-			err = fmt.Errorf("%w: %s", err, m.stderr)
-		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", strings.Join(m.command, " "), err)
+			return fmt.Errorf("%s: %w: %s", strings.Join(m.command, " "), err, m.quit())
 		}
 	}
 	return nil
+}
+
+// quit ends the process, and returns its standard error. If it was still running, that shows where its goroutines were.
+func (m *process) quit() string {
+	_ = m.child.Signal(syscall.SIGQUIT) // fails if it has exited
+	m.child.Wait()
+
+	return m.stderr.String()
 }
 
 func (p *Processes) killAll() {
