@@ -145,6 +145,11 @@ func breakStream(t *testing.T, connected *connect.Connection, fault func()) {
 	stream, err := pb.NewLeaseClient(connected.Client.ActiveConnection()).LeaseKeepAlive(t.Context())
 	require.NoError(t, err)
 
+	// If the gRPC stream had not reached etcd yet, gRPC would move it to the next connection instead of breaking it.
+	require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+	_, err = stream.Recv()
+	require.NoError(t, err)
+
 	fault()
 	_, err = stream.Recv()
 	require.Error(t, err)
@@ -168,6 +173,10 @@ func TestPin_FollowsSuccessorThatHoldsRequestsWithOldToken(t *testing.T) {
 	proxy := faultproxy.New(t, ours.Node(0).Address())
 	connected, err := open(t, connect.Settings{Endpoints: []string{proxy.Addr()}, User: "root", Password: "secret"})
 	require.NoError(t, err)
+
+	// etcd does reject the token at a request's deadline. Without a delay, that response can be quicker than the client's
+	// own timer, and the client would get a new token by chance.
+	proxy.Delay(200 * time.Millisecond)
 
 	breakStream(t, connected, func() { redirect(proxy, successor) })
 	require.Eventually(t, func() bool {
