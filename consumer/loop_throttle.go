@@ -23,7 +23,7 @@ import "math"
 type throttle struct {
 	state  throttleState
 	window int   // the limit at the start of the run, or 0 if it is unthrottled
-	number int64 // the sequence number of the event that the previous run has failed at
+	number int64 // the sequence number of the last event in the previous run's window
 }
 
 // throttleState says how the limit of a [throttle] changes during a run. [throttle.next] has the transitions.
@@ -122,7 +122,7 @@ func (w *ackWindow[T]) delayAt(failed place) *firstDelay {
 	}
 
 	next := w.throttle.next(w.from, w.size())
-	next.number = failed.position.SequenceNumber()
+	next.number = w.last.SequenceNumber()
 
 	return &firstDelay{index: failed.index, throttle: next}
 }
@@ -135,7 +135,8 @@ func (d *delivery[T]) inheritThrottle() {
 	stored := d.progress.stored.SequenceNumber()
 	d.window.isReplay = d.start.SequenceNumber() < stored
 
-	// If another owner has got past the event in the meantime, the throttle is out of date.
+	// If another owner has got past the refused window in the meantime, the throttle is out of date. Getting past its
+	// first event is not enough: an operator may have skipped that, which shows nothing about the load.
 	found, _ := d.consumer.throttles.LoadAndDelete(d.partition.ID)
 	if t, exists := found.(throttle); exists && stored <= t.number {
 		d.window.throttle = t

@@ -114,6 +114,25 @@ func TestThrottle_HalvesUntilWindowPassesAndThenDoubles(t *testing.T) {
 	})
 }
 
+func TestThrottle_OutlastsOperatorsSkip(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, call, calls := w.startLoop(backlog(1000), options{})
+
+		// A window is refused, and the partition waits for the delay.
+		settle(call.receive(320), tenure.RetryAfter(time.Hour, errors.New("busy")))
+		pass(time.Minute)
+
+		// An operator skips its first event. The next run has yet to receive anything when the second is skipped too.
+		w.skip(0)
+		<-calls
+		pass(time.Second)
+		w.skip(1)
+
+		// The destination is as busy as before.
+		require.Len(t, (<-calls).receiveAll(), 160)
+	})
+}
+
 // The event may belong to a tenant that is over its quota. Halves would repeat the other events many times.
 func TestThrottle_SingleDelayedEventIsSuspect(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
