@@ -27,5 +27,8 @@ func loops() []Defect {
 		{"A batch that fails as a whole is not bisected", delivery("loop_acks.go",
 			`d.raiseSuspect(r.place, delay > 0, retry.IsOnlyCancellation(ctx, r.cause))`, `_ = delay`,
 		), simulation},
+		{"A throttled loop's window never grows", delivery("loop_throttle.go",
+			`max(0, w.throttle.limit(w.from)-w.size())`, `max(0, w.throttle.limit(0)-w.size())`,
+		), simulation},
 	}
 }

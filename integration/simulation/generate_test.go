@@ -46,6 +46,8 @@ func generate(seed uint64) scenario {
 		g.aroundKeys()
 	case n < 11:
 		g.aroundPositions()
+	case n < 12 && g.oneIn(2):
+		g.aroundThrottle()
 	case n < 13:
 		g.aroundLoop()
 	case n < 14:
@@ -282,6 +284,22 @@ func (g *generator) aroundLoop() {
 		g.lengths = []duration{4 * second, 25 * second, 80 * second, 80 * second, 150 * second}
 		g.actions = slices.Concat([]string{"poison"}, g.actions)
 	}
+}
+
+// aroundThrottle is about a loop whose destination requests delays for a while, so that a backlog awaits its recovery.
+func (g *generator) aroundThrottle() {
+	spec := g.consumer()
+	spec.Partitions = pick(g, 1, 2)
+	spec.Input.Every = second
+
+	spec.Program.Handler = "flush"
+	spec.Program.NacksAll = true
+	spec.Program.BatchSize = 8
+	spec.Program.CheckpointCount = 0
+	g.s.Groups = []groupSpec{spec}
+
+	g.failures = []string{"after"}
+	g.actions = slices.Concat([]string{"outage"}, some(g, 2, "poison", "stop", "deploy", "skip"))
 }
 
 // aroundRestarts is about members with a grace that come and go, while their calls are slow or an operator intervenes.
