@@ -44,6 +44,10 @@
 // race with it, and raise false alarms. Rules that need such state, and states that a fleet rarely reaches, belong in
 // the model test of one component, such as TestScheduler_RandomHistories.
 //
+// Record a fact where it happens, instead of deducing it from the scenario or from another fact. A claim belongs to the
+// process that was granted its lease, and a retry takes as long as the failed call took. A deduction holds only for the
+// ways to a state that its author has thought of, and operators, deploys and restores provide further ways.
+//
 // A known failure is a condition in code, because a seed means something else after any change. It ends a run only if
 // the model cannot follow it, or frequent ones would hide rare ones. A new kind of input finds more defects than
 // further seeds do.
