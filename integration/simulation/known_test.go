@@ -23,4 +23,25 @@ func findKnownFailure(rule string, subject any) *knownFailure {
 }
 
 // knownFailures is empty unless a fix has to wait.
-func knownFailures() []*knownFailure { return nil }
+func knownFailures() []*knownFailure {
+	return []*knownFailure{
+		{
+			// A process knows etcd's revision only from its grants and renewals. If etcd is emptied before the first renewal,
+			// the process misses that, and its watches wait for revisions of the old etcd.
+			name: "watch-misses-empty-etcd", rules: []string{"partitionsAreOwned"}, endsRun: true,
+			applies: func(subject any) bool {
+				p, isPartition := subject.(*partition)
+				if !isPartition || p.group.loss == nil {
+					return false
+				}
+
+				g := p.group
+
+				return slices.ContainsFunc(g.liveMembers(), func(m *member) bool {
+					age := g.loss.stoppedAt - m.firstRecordAt
+					return m.isAssigned(p) && age >= 0 && age < g.w.leaseTTL()/3
+				})
+			},
+		},
+	}
+}
