@@ -592,10 +592,19 @@ func (l *eventLog) pageSize() int { return cmp.Or(l.p.group.spec.Input.PageSize,
 func (r *reader) deliver(e *event) delivered {
 	one := delivered{Value: e, Key: e.key, Position: r.positionOf(e.number), Size: e.size}
 
+	// A move resets the attempts of an event that cannot be decoded.
+	if e.readIn != r.run {
+		e.readAttempts = 0
+	}
+
 	e.readIn = r.run
 	e.isUndecodable = e.poison.is(failUndecodable) && e.log.world().isActive(e.poison)
 	if e.isUndecodable {
 		e.failedReads++
+
+		if !r.stream.m.mayExcuse(failUndecodable) {
+			e.readAttempts++
+		}
 		one.Err = errFault
 		if e.isRejected {
 			one.Err = tenure.Permanent(errFault)
