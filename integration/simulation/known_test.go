@@ -43,5 +43,13 @@ func knownFailures() []*knownFailure {
 				})
 			},
 		},
+		{
+			// A part's delay is in the record of its attempts, which no process puts back.
+			name: "empty-etcd-ends-delay-of-part", rules: []string{"partDelaysAreKept"},
+			applies: func(subject any) bool {
+				c, isCall := subject.(*call)
+				return isCall && c.p.group.wasEmptiedSince(c.p.part.delayed.at)
+			},
+		},
 	}
 }
