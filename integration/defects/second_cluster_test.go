@@ -27,6 +27,9 @@ func secondClusters() []Defect {
 		{"A token is kept although the restored cluster never judges it", []build.Edit{
 			edit(connect, "monitor.go", `if m.conn.settings.User == "" {`, `if true {`),
 		}, Finder{connect, "TestPin_FollowsSuccessorThatHoldsRequestsWithOldToken"}},
+		{"A cluster that was never listed counts as a single node", []build.Edit{
+			edit(connect, "successor.go", ` && m.wasListed`, ``),
+		}, Finder{connect, "TestPin_RefusesStrayNodeIfOursWereNeverListed"}},
 		{"A token outlasts an outage that has broken no gRPC stream", []build.Edit{
 			edit("internal/etcd/etcdrpc", "auth.go", `state == connectivity.TransientFailure`, `false`),
 		}, Finder{"lease", "TestAuth_OutageWithoutStreamsExpiresToken"}},

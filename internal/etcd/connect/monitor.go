@@ -2,12 +2,14 @@ package connect
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/connectivity"
 
@@ -34,6 +36,7 @@ type monitor struct {
 	conn *Connection
 
 	advertised  []string  // the nodes' client URLs, sorted
+	wasListed   bool      // etcd or a proxy has responded to a listing of the nodes
 	probedAt    time.Time // when the endpoints were last checked
 	probeFailed bool      // none has responded then
 
@@ -158,8 +161,10 @@ func (m *monitor) listNodes(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
-	// A gRPC proxy lists only itself, without a cluster ID.
 	listed, err := m.conn.Client.MemberList(ctx)
+	m.wasListed = m.wasListed || err == nil || errors.Is(err, rpctypes.ErrPermissionDenied)
+
+	// A gRPC proxy lists only itself, without a cluster ID.
 	if err != nil || listed.Header.GetClusterId() == 0 {
 		return false
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
@@ -229,6 +230,34 @@ func TestPin_FollowsReplacementOfOnlyNode(t *testing.T) {
 		response, err := connected.Client.Put(t.Context(), prefix+"/key", "")
 		return err == nil && response.Header.GetClusterId() == idOf(successor)
 	}, patience, 10*time.Millisecond)
+}
+
+// failListings makes nodes fail each listing of the cluster's nodes, as they do during an election.
+func failListings(cfg *embed.Config) {
+	intercept := func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		if _, isListing := request.(*pb.MemberListRequest); isListing {
+			return nil, rpctypes.ErrGRPCNoLeader
+		}
+
+		return handle(ctx, request)
+	}
+
+	cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions, grpc.ChainUnaryInterceptor(intercept))
+}
+
+func TestPin_RefusesStrayNodeIfOursWereNeverListed(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
+	t.Parallel()
+
+	// The process sees only one of two nodes, and cannot learn of the other.
+	ours := etcdtest.StartCluster(t, 2, advertise(etcdtest.FreeAddress(t)), failListings)
+	proxy := faultproxy.New(t, ours.Node(0).Address())
+	connected, err := open(t, connect.Settings{Endpoints: []string{proxy.Addr()}})
+	require.NoError(t, err)
+
+	// That node returns empty, as a cluster of its own.
+	redirect(proxy, etcdtest.Start(t))
+	awaitForeignEndpoints(t, connected, 1)
 }
 
 // Nodes often advertise localhost, where a developer's own etcd may be running. That is no second cluster.

@@ -94,9 +94,10 @@ func (m *monitor) isRestored(header *pb.ResponseHeader) bool {
 func (m *monitor) hadOnlyNodeAt(endpoint string) bool {
 	node, isKnown := m.nodeAt[endpoint]
 
-	// There is no listing behind a gRPC proxy, or if ours was replaced again right after we had followed it.
+	// There is no listing behind a gRPC proxy, or if ours was replaced again right after we had followed it. But if
+	// each listing has failed, as during an election, ours may have nodes that we have never seen.
 	if len(m.voters) == 0 {
-		return isKnown && !m.conn.pin.hasSeenSeveralNodes()
+		return isKnown && m.wasListed && !m.conn.pin.hasSeenSeveralNodes()
 	}
 
 	return slices.Equal(m.voters, []uint64{node})
