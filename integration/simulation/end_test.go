@@ -188,7 +188,7 @@ func (c *toEnd) wasRecreated(p *partition) bool {
 // lacksPause reports whether a truncation has left the checkpoint beyond the last event, and no pause records that.
 func (p *partition) lacksPause() bool {
 	l, at := p.log, p.log.checkpoint.Position
-	return l.isTruncated() && l.isCurrent(at) && at.SequenceNumber() >= l.next && !p.isPaused()
+	return l.isTruncated() && l.isCurrent(at) && at.SequenceNumber() >= l.next && p.pause().Survived == ""
 }
 
 func TestGenerator_RunsToEnd(t *testing.T) {
