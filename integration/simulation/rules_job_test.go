@@ -46,7 +46,9 @@ func (p *part) donePartsAreComplete() {
 // No call comes before the time of a RetryAfter, even in another process.
 func (p *part) partDelaysAreKept(c *call) {
 	if early := p.due - c.began; p.due > 0 {
-		c.expectf(early <= time.Millisecond || p.p.mayForget(p.delayed, 0), "it is %v early", early)
+		isKept := early <= time.Millisecond || p.p.mayForget(p.delayed, 0)
+		wasLost := p.p.group.wasEmptiedSince(p.delayed.at)
+		c.expectf(isKept || p.world().excuses(limitLostJob, wasLost), "it is %v early", early)
 	}
 }
 

@@ -2,6 +2,7 @@ package heal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,6 +16,8 @@ import (
 	"github.com/tenure-go/tenure/internal/etcd/txn"
 	"github.com/tenure-go/tenure/internal/record"
 )
+
+var errBehindWatches = errors.New("etcd's revision is lower than that of a watch")
 
 // Owned is a partition that the process owned when it lost its lease.
 type Owned struct {
@@ -55,7 +58,8 @@ type group struct {
 // whether etcd has: the revisions that the caller knows then mean nothing. Call it after each lost lease, before any
 // claim. After an error, call it again.
 func (h *Healer) Heal(ctx context.Context, owned []Owned) (wasLost bool, err error) {
-	// Take this before the read. A linearizable read cannot be older than a response that came before it.
+	// Take these before the read. A linearizable read cannot be older than a response that came before it.
+	watched := h.session.WatchedRevision()
 	known := h.session.HighestRevision()
 	for _, o := range owned {
 		known = max(known, o.Fence, o.Revision)
@@ -65,6 +69,13 @@ func (h *Healer) Heal(ctx context.Context, owned []Owned) (wasLost bool, err err
 	revision, err := h.readMarks(ctx, all)
 	if err != nil || len(all) == 0 {
 		return false, err
+	}
+
+	// If etcd is emptied before a new member's first renewal or claim, only its watches know a higher revision, and it
+	// would never see its assignment. That does not count as proof, because a watch can report its revision late, after
+	// the session has adopted another history.
+	if revision < watched {
+		h.session.Resync(errBehindWatches)
 	}
 
 	switch {

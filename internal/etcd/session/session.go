@@ -67,9 +67,11 @@ type Session struct {
 	end      context.CancelCauseFunc
 	running  sync.WaitGroup
 
-	// The context of the current watches, which Resync replaces. Guarded by mu.
+	// The context of the current watches and the highest revision that they have reached, which Resync replaces. Guarded
+	// by mu.
 	watches    context.Context
 	endWatches context.CancelCauseFunc
+	watched    int64
 }
 
 // KeysFor validates the arguments of a store, and returns the keys under its prefix.

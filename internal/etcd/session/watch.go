@@ -135,6 +135,8 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 	defer cancel()
 	defer context.AfterFunc(current, cancel)()
 
+	s.noteWatched(revision)
+
 	options := []clientv3.OpOption{clientv3.WithRange(f.To), clientv3.WithRev(revision + 1)}
 	if f.OnlyDeletions {
 		options = append(options, clientv3.WithFilterPut())
@@ -144,6 +146,9 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 		if err := resp.Err(); err != nil {
 			return err
 		}
+
+		// After a reconnection, etcd's client resumes the watch after this revision at the latest.
+		s.noteWatched(resp.Header.GetRevision())
 
 		// The header's revision may be ahead of the events. With it, the feed would count as up to date with changes that
 		// it has yet to receive.
@@ -155,6 +160,22 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 	return context.Cause(current)
 }
 
+func (s *Session) noteWatched(revision int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.watched = max(s.watched, revision)
+}
+
+// WatchedRevision returns the highest revision that a watch of Follow has reached. If etcd has a lower one, that watch
+// gets no events until etcd has caught up, or Resync is called.
+func (s *Session) WatchedRevision() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.watched
+}
+
 // Resync makes Follow relist everything. Call it when the endpoints lead to another cluster, or a watch has stalled.
 func (s *Session) Resync(cause error) {
 	s.mu.Lock()
@@ -162,6 +183,7 @@ func (s *Session) Resync(cause error) {
 
 	s.endWatches(cause)
 	s.watches, s.endWatches = context.WithCancelCause(context.Background())
+	s.watched = 0
 }
 
 // UntilResync returns a context that the next call of Resync cancels.
