@@ -59,7 +59,8 @@ const (
 //   - A [TruncatedError] if a checkpoint is beyond its partition's last event. It pauses that partition, and returns
 //     without reading the others. Later runs read the others, and then return the same error, until an operator has run
 //     "tenure checkpoint truncate" and "tenure partition resume". With [Bounds].NeverTruncated, it returns another
-//     error, and pauses nothing. If an owner changes the checkpoint meanwhile, the pause is left to that owner.
+//     error, and pauses nothing. If an owner changes the checkpoint meanwhile, the pause is left to that owner. If an
+//     operator has paused the partition, that pause records the truncation, and no longer expires.
 //   - An error if a partition is recreated before the group has reached its end.
 //
 // # What can keep it waiting

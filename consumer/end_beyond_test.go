@@ -57,12 +57,34 @@ func TestRunToEnd_RemembersTruncationOfPausedPartition(t *testing.T) {
 		s.set("g", 0, 99)
 		pass(2 * time.Hour)
 		require.ErrorContains(t, <-w.runToEnd(s, w.each(nil)), `needs "tenure checkpoint truncate"`)
-		require.Contains(t, w.snapshot(w.operator()).Controls.Paused["0"].Reason, "already paused by ann: maintenance")
+
+		// The pause is still hers, so whoever repairs the partition can see that she has another reason.
+		require.Equal(t, "paused by ann: maintenance", w.snapshot(w.operator()).Controls.Paused["0"].PausedBy())
 
 		w.truncate(49)
 		w.resume()
 		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
 		require.Len(t, w.handled(), 150)
+	})
+}
+
+// "partition resume --lost" and a healing owner lift such a pause without looking for a truncation.
+func TestRunToEnd_ReplacesPauseOfLossAfterTruncation(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("g", 0, 99)
+		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
+
+		client, _ := w.Client()
+		key := w.operator().Session.Keys.Control(group, string(groups.Pause), "0")
+		_, err := client.Put(w.ctx, key, `{"reason":"etcd has lost its data","failed":true,"lost":true}`)
+		require.NoError(t, err)
+
+		s.set("g", 0, 49)
+		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), new(*consumer.TruncatedError))
+
+		pause := w.snapshot(w.operator()).Controls.Paused["0"]
+		require.False(t, pause.Lost)
+		require.Equal(t, "49", pause.Survived)
 	})
 }
 

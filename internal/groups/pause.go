@@ -2,6 +2,7 @@ package groups
 
 import (
 	"context"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -41,8 +42,8 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 // it has. It does nothing if a pause already records a truncation, or if the checkpoint has changed, because an
 // operator may have dealt with the cause.
 //
-// It replaces any other pause. Suppose that Ann has paused the partition, and the stream is restored and grows back. If
-// her pause stayed, she could resume the partition, and it would miss the new events up to its checkpoint.
+// Another pause is not enough. Suppose that Ann has paused the partition, and the stream is restored and grows back. If
+// her pause stayed as it is, she could resume the partition, and it would miss the new events up to its checkpoint.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) PauseAtCheckpoint(
@@ -76,11 +77,14 @@ func (s *Store) PauseAtCheckpoint(
 			return false, nil
 		}
 
-		// Whoever resumes the partition must know that this ends the other pause too.
 		replaced = found.GetModRevision()
 		pause = control
-		if err == nil {
-			pause.Reason += ". It was already " + existing.PausedBy()
+
+		// An operator's pause keeps its reason, which may outlast the repair. But it must not expire.
+		if err == nil && !existing.Failed {
+			pause = existing
+			pause.Survived = control.Survived
+			pause.ExpiresAt = time.Time{}
 		}
 	}
 }
