@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/tenure-go/tenure/internal/background"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 )
 
 const (
@@ -120,11 +121,8 @@ func (m *monitor) hasReachedAll() bool {
 	return !slices.ContainsFunc(m.voters, func(node uint64) bool { return !slices.Contains(reached, node) })
 }
 
-// renewToken makes a client with a password authenticate, unless it has a recent token.
-//
-// A token contains the Raft index at which it was issued, and a node waits for that index before it judges the token.
-// A restored cluster starts with a low one, so it lets our requests time out instead of rejecting them. The client then
-// keeps the token, unless it opens a gRPC stream.
+// renewToken makes a client with a password authenticate, in case a restored cluster holds our requests. The next round
+// tries again after a failure.
 func (m *monitor) renewToken(ctx context.Context) {
 	if m.conn.settings.User == "" {
 		return
@@ -133,8 +131,7 @@ func (m *monitor) renewToken(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
-	// The gRPC stream itself is not needed, and the next round tries again after a failure.
-	_, _ = pb.NewLeaseClient(m.conn.Client.ActiveConnection()).LeaseKeepAlive(ctx)
+	etcdrpc.RenewToken(ctx, m.conn.Client)
 }
 
 // checkAuth checks whether etcd rejects this process, and reports the result to [Settings].AuthFailures.

@@ -37,6 +37,24 @@ const (
 // HasPassword reports whether the client authenticates with a password.
 func HasPassword(client *clientv3.Client) bool { return client.Username != "" && client.Password != "" }
 
+// RenewToken makes a client with a password authenticate, unless it has a recent token. If etcd has no authentication,
+// the client drops its token. After a failure, it keeps the token.
+//
+// A token contains the Raft index at which it was issued, and a node waits for that index before it judges the token.
+// A restored or empty cluster starts with a low one, so it lets requests time out instead of rejecting them. The client
+// then keeps the token, unless it opens a gRPC stream.
+func RenewToken(ctx context.Context, client *clientv3.Client) {
+	if !HasPassword(client) {
+		return
+	}
+
+	// The gRPC stream itself is not needed.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	_, _ = pb.NewLeaseClient(client.ActiveConnection()).LeaseKeepAlive(ctx)
+}
+
 // Interceptor shares authentications among a client's requests and gRPC streams.
 type Interceptor struct {
 	inFlight singleflight.Group // the authentications in progress, by account
