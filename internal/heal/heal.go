@@ -74,7 +74,7 @@ func (h *Healer) Heal(ctx context.Context, owned []Owned) (wasLost bool, err err
 	// If etcd is emptied before a new member's first renewal or claim, only its watches know a higher revision, and it
 	// would never see its assignment. That does not count as proof, because a watch can report its revision late, after
 	// the session has adopted another history.
-	if revision < watched {
+	if known <= revision && revision < watched {
 		h.session.Resync(errBehindWatches)
 	}
 
