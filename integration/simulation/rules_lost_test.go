@@ -52,10 +52,15 @@ func (p *partition) operatorsPausesComeBack() {
 	}
 
 	isRenewed := p.pause().SetAt.After(g.w.began.Add(g.loss.stoppedAt))
-	isUninformed := func(m *member) bool { return !slices.Contains(g.loss.informed, m) && m.firstRecordAt > 0 }
+
+	// If a process has lifted the pause when it put its checkpoint back, it may have stopped since.
+	isUninformed := func(m *member) bool {
+		hasSurvived := m.isLive() || m.returnRevision > 0
+		return hasSurvived && !slices.Contains(g.loss.informed, m) && m.firstRecordAt > 0
+	}
 
 	p.expectf(g.records["control/pause/"+p.id] == p.lost.pause || isRenewed ||
 		g.w.excuses(limitFirstOnEmpty, g.loss.wasPreceded) ||
-		g.w.excuses(limitUnlearned, slices.ContainsFunc(g.liveMembers(), isUninformed)),
+		g.w.excuses(limitUnlearned, slices.ContainsFunc(g.members, isUninformed)),
 		"its pause is %q, and was %s", g.records["control/pause/"+p.id], p.lost.pause)
 }
