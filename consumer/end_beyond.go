@@ -37,6 +37,16 @@ func isPausedAsTruncated(stored *groups.Snapshot, id string) bool {
 	return stored.Controls.Paused[id].Survived != ""
 }
 
+// isRecorded reports whether a partition's pause records the truncation in an error. The stream may have gone back
+// further since the pause was set.
+func (e *streamEnd) isRecorded(stored *groups.Snapshot, id string, cause error) bool {
+	if _, isTruncated := errors.AsType[*TruncatedError](cause); !isTruncated {
+		return isPausedAsTruncated(stored, id)
+	}
+
+	return stored.Controls.Paused[id].Covers(pauseFor(&Partition{Group: e.source.Group, ID: id}, cause))
+}
+
 // onlyTruncated returns a [TruncatedError] if there are partitions, and all are paused because of one.
 func onlyTruncated(stored *groups.Snapshot, ids []string) error {
 	if len(ids) == 0 || slices.ContainsFunc(ids, func(id string) bool { return !isPausedAsTruncated(stored, id) }) {
@@ -118,14 +128,14 @@ func (e *streamEnd) pauseIfTruncated(ctx context.Context, stored *groups.Snapsho
 	defer cancel()
 
 	control := pauseFor(&Partition{Group: e.source.Group, ID: id}, cause)
-	hasPaused, err := e.records.PauseAtCheckpoint(ctx, stored, id, control)
+	reason, err := e.records.PauseAtCheckpoint(ctx, stored, id, control)
 	if err != nil {
 		return fmt.Errorf("pause the partition: %w", err)
 	}
 
-	if hasPaused {
+	if reason != "" {
 		loglimit.Off(e.log).Error("partition paused, it needs an operator",
-			zap.String("partition", id), zap.String("reason", control.Reason), zap.Error(cause))
+			zap.String("partition", id), zap.String("reason", reason), zap.Error(cause))
 	}
 
 	return nil

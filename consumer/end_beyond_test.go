@@ -48,7 +48,7 @@ func TestRunToEnd_RemembersTruncationOfPausedPartition(t *testing.T) {
 		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
 
 		// Ann pauses the partition for an hour, and the stream is restored to event 49.
-		pause := groups.Control{SetBy: "ann", Reason: "maintenance", ExpiresAt: time.Now().Add(time.Hour)}
+		pause := groups.Control{SetBy: "ann", Reason: "ticket 42\nask me", ExpiresAt: time.Now().Add(time.Hour)}
 		require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, pause, "0"))
 		s.set("g", 0, 49)
 		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), new(*consumer.TruncatedError))
@@ -58,13 +58,37 @@ func TestRunToEnd_RemembersTruncationOfPausedPartition(t *testing.T) {
 		pass(2 * time.Hour)
 		require.ErrorContains(t, <-w.runToEnd(s, w.each(nil)), `needs "tenure checkpoint truncate"`)
 
-		// The pause is still hers, so whoever repairs the partition can see that she has another reason.
-		require.Equal(t, "paused by ann: maintenance", w.snapshot(w.operator()).Controls.Paused["0"].PausedBy())
+		// Whoever repairs the partition can see that she has had another reason.
+		reason := w.snapshot(w.operator()).Controls.Paused["0"].Reason
+		require.Contains(t, reason, "Resuming also ends the pause by ann: ticket 42\nask me")
+		require.Equal(t, reason, w.logged("partition paused, it needs an operator")[0].ContextMap()["reason"])
 
 		w.truncate(49)
 		w.resume()
 		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
 		require.Len(t, w.handled(), 150)
+	})
+}
+
+func TestRunToEnd_RemembersSecondTruncation(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("g", 0, 99)
+		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
+
+		// Ann pauses the partition, and repairs it after a restore to event 49.
+		pause := groups.Control{SetBy: "ann", Reason: "restore"}
+		require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, pause, "0"))
+		s.set("g", 0, 49)
+		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), new(*consumer.TruncatedError))
+		w.truncate(49)
+
+		// Before she resumes it, the stream is restored from an older backup.
+		s.set("g", 0, 19)
+		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), new(*consumer.TruncatedError))
+
+		pause = w.snapshot(w.operator()).Controls.Paused["0"]
+		require.Equal(t, "19", pause.Survived)
+		require.Contains(t, pause.Reason, "the pause by ann: restore")
 	})
 }
 

@@ -2,7 +2,8 @@ package groups
 
 import (
 	"context"
-	"time"
+	"strconv"
+	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -38,20 +39,21 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 	return err
 }
 
-// PauseAtCheckpoint pauses a partition because its checkpoint in a snapshot is beyond a truncation, and reports whether
-// it has. It does nothing if a pause already records a truncation, or if the checkpoint has changed, because an
-// operator may have dealt with the cause.
+// PauseAtCheckpoint pauses a partition because its checkpoint in a snapshot is beyond a truncation. It returns the
+// reason that it has stored, or "" if it has done nothing: either a pause already covers the truncation, or the
+// checkpoint has changed, because an operator may have dealt with the cause.
 //
-// Another pause is not enough. Suppose that Ann has paused the partition, and the stream is restored and grows back. If
-// her pause stayed as it is, she could resume the partition, and it would miss the new events up to its checkpoint.
+// It replaces any other pause. Suppose that Ann has paused the partition, and the stream is restored and grows back. If
+// her pause stayed, she could resume the partition, and it would miss the new events up to its checkpoint. Adding
+// Survived to her pause would not do, because commands and alerts look for Failed, even those of earlier versions.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) PauseAtCheckpoint(
 	ctx context.Context, since *Snapshot, partition string, control Control,
-) (bool, error) {
+) (reason string, err error) {
 	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
-		return false, err
+		return "", err
 	}
 	defer leave()
 
@@ -67,26 +69,48 @@ func (s *Store) PauseAtCheckpoint(
 		put := clientv3.OpPut(key, string(record.Encode(pause)))
 
 		result, err := s.Session.Txn.Commit(ctx, unchanged, []clientv3.Op{put}, []clientv3.Op{clientv3.OpGet(key)})
-		if err != nil || result.Succeeded {
-			return err == nil, err
+		if err != nil {
+			return "", err
 		}
 
+		if result.Succeeded {
+			return pause.Reason, nil
+		}
+
+		// A corrupt pause covers nothing.
 		found := result.Record(0)
-		existing, err := record.Decode[Control](found.GetValue())
-		if found.GetModRevision() == replaced || existing.Survived != "" {
-			return false, nil
+		existing, _ := record.Decode[Control](found.GetValue())
+		if found.GetModRevision() == replaced || existing.Covers(control) {
+			return "", nil
 		}
 
 		replaced = found.GetModRevision()
-		pause = control
-
-		// An operator's pause keeps its reason, which may outlast the repair. But it must not expire.
-		if err == nil && !existing.Failed {
-			pause = existing
-			pause.Survived = control.Survived
-			pause.ExpiresAt = time.Time{}
-		}
+		pause.Reason = control.Reason + existing.operatorsReason()
 	}
+}
+
+// Covers reports whether a pause records a truncation that goes back at least as far as that of another.
+func (c Control) Covers(other Control) bool {
+	survived, err := strconv.ParseInt(c.Survived, 10, 64)
+	last, _ := strconv.ParseInt(other.Survived, 10, 64)
+
+	return err == nil && survived <= last
+}
+
+// operatorsReason returns what a pause that replaces this one must add to its reason. The operator may want the
+// partition to stay paused after its repair.
+func (c Control) operatorsReason() string {
+	const intro = ". Resuming also ends the pause by "
+
+	if c.ByOperator() {
+		return strings.TrimSuffix(intro+c.SetBy+": "+c.Reason, ": ")
+	}
+
+	if _, earlier, found := strings.Cut(c.Reason, intro); found {
+		return intro + earlier
+	}
+
+	return ""
 }
 
 // PausedAt reads the revision of a partition's pause, or 0 if it is not paused.

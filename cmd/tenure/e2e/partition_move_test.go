@@ -175,18 +175,6 @@ func TestPartitionPauseAndResume_AllStopAndRestartFleet(t *testing.T) {
 	f.awaitBeats(fences)
 }
 
-func TestPartitionPause_KeepsOperatorsPauseThatRecordsTruncation(t *testing.T) {
-	t.Parallel()
-	s := see(t)
-
-	// Ann has paused partition 11, and a run to the end has then found its stream truncated.
-	const truncated = `{"reason":"maintenance","set_by":"ann","survived":"812"}`
-	s.put(billingKeys+"control/pause/11", truncated)
-
-	s.operate("partition pause orders/billing 11 --for 1h").require(t, exitOK)
-	require.JSONEq(t, truncated, s.stored(billingKeys+"control/pause/11"))
-}
-
 func TestPartitionPauseAndResume_KeepPauseOfOwner(t *testing.T) {
 	t.Parallel()
 	s := see(t)

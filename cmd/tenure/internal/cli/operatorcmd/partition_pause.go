@@ -20,7 +20,7 @@ const pauseHelp = `Pause partitions, and wait until no member owns them. Their h
 until "tenure partition resume", or for the duration given by --for. SDK clients ignore it.
 
 A pause that a partition's owner has set, or the fleet after etcd has lost its data, is never
-replaced. Nor is that of a truncated partition or, with --all, any other that does not expire.
+replaced. With --all, neither is any other pause that does not expire.
 
 If the command fails or is interrupted before it has set all pauses, it prints those that it has set.
 Repeat it to set the others.`
@@ -75,15 +75,13 @@ func (s *operation) pause(before *groups.Snapshot, partitions []string) error {
 		s.noteOmitted(before, partitions)
 	}
 
-	// The pause of a truncated partition holds what "tenure checkpoint truncate" needs, and must not expire. And a pause
-	// of the whole group must not end one that an operator has set for a particular partition. One that has outlived its
+	// An owner's pause holds what "tenure checkpoint truncate" needs, and must not expire. And a pause of the whole
+	// group must not end one that an operator has set for a particular partition. One that has outlived its
 	// checkpoint stays too, because a new one would let the partition start over.
 	keepsPause := func(id string) bool {
 		pause, isPaused := before.Controls.Paused[id]
 		isLasting := isPaused && pause.ExpiresAt.IsZero()
-		needsRepair := pause.Failed || pause.Survived != ""
-
-		return needsRepair || (s.flags.all && isLasting) || checkNotLost(before, id) != nil
+		return pause.Failed || (s.flags.all && isLasting) || checkNotLost(before, id) != nil
 	}
 
 	// The pauses may take several transactions. If the running partitions came first, the planner would start others in
