@@ -89,7 +89,7 @@ func TestFollowSuccessor_NeedsNoListingOfSingleNode(t *testing.T) {
 	client := etcdtest.NewClient(t, endpoints)
 	conn := &Connection{Client: client, settings: Settings{Endpoints: endpoints}, log: zap.NewNop()}
 	conn.pin.set(nil, &pb.ResponseHeader{ClusterId: 1, MemberId: 10})
-	m := &monitor{conn: conn, nodeAt: map[string]uint64{endpoints[0]: 10}}
+	m := &monitor{conn: conn, wasListed: true, nodeAt: map[string]uint64{endpoints[0]: 10}}
 	next := map[string]*pb.ResponseHeader{endpoints[0]: {ClusterId: 2, MemberId: 20}}
 
 	require.True(t, m.followSuccessor(next))

@@ -44,10 +44,6 @@ func HasPassword(client *clientv3.Client) bool { return client.Username != "" &&
 // A restored or empty cluster starts with a low one, so it lets requests time out instead of rejecting them. The client
 // then keeps the token, unless it opens a gRPC stream.
 func RenewToken(ctx context.Context, client *clientv3.Client) {
-	if !HasPassword(client) {
-		return
-	}
-
 	// The gRPC stream itself is not needed.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
