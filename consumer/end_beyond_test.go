@@ -58,7 +58,7 @@ func TestRunToEnd_RemembersTruncationOfPausedPartition(t *testing.T) {
 		pass(2 * time.Hour)
 		require.ErrorContains(t, <-w.runToEnd(s, w.each(nil)), `needs "tenure checkpoint truncate"`)
 
-		// Whoever repairs the partition can see that she has had another reason.
+		// The new pause quotes Ann's reason, so that the operator who repairs the partition sees it.
 		reason := w.snapshot(w.operator()).Controls.Paused["0"].Reason
 		require.Contains(t, reason, "Resuming also ends the pause by ann: ticket 42\nask me")
 		require.Equal(t, reason, w.logged("partition paused, it needs an operator")[0].ContextMap()["reason"])
