@@ -39,12 +39,17 @@ type toEnd struct {
 	confirmsFrom time.Duration // when it has first asked for bounds after it has left, or 0
 }
 
-// stayingMembers returns the other live members. An operator cannot count on one that exits at the end.
+// stayingMembers returns the live members of the other processes. An operator cannot count on a process that exits at
+// the end of one stream, because it leaves its other groups too.
 func (g *group) stayingMembers() []*member {
 	return filter(g.liveMembers(), func(m *member) bool {
-		_, exits := m.runner.(*toEnd)
-		return !exits
+		return !slices.ContainsFunc(m.process.members, (*member).runsToEnd)
 	})
+}
+
+func (m *member) runsToEnd() bool {
+	_, is := m.runner.(*toEnd)
+	return is
 }
 
 // newToEnd is consumer.New for it.

@@ -351,6 +351,9 @@ func (p *partition) followCheckpoint(value string) {
 		w.disturbAll(auditInterval)
 
 		if p.log != nil {
+			// The series of skips is part of the checkpoint that was replaced.
+			p.log.skipsInARow = 0
+
 			for _, e := range p.log.events {
 				e.fate = fateUnsure
 			}
