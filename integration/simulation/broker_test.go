@@ -419,7 +419,9 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 				l.startAfter(s.m, r.token, r.after)
 
 				// If this reader fails before its first event, the next one chooses again.
-				l.awaitsStart = r.token == l.p.token
+				if r.token == l.p.token {
+					l.awaitStartAgain()
+				}
 			}
 		}
 
