@@ -59,8 +59,7 @@ const (
 //   - A [TruncatedError] if a checkpoint is beyond its partition's last event. It pauses that partition, and returns
 //     without reading the others. Later runs read the others, and then return the same error, until an operator has run
 //     "tenure checkpoint truncate" and "tenure partition resume". With [Bounds].NeverTruncated, it returns another
-//     error, and pauses nothing. If an owner changes the checkpoint meanwhile, the pause is left to that owner. An
-//     operator's pause is replaced, and quoted in the reason.
+//     error, and pauses nothing. An earlier pause is replaced, and quoted in the reason.
 //   - An error if a partition is recreated before the group has reached its end.
 //
 // # What can keep it waiting
@@ -253,9 +252,12 @@ func (e *streamEnd) find(ctx context.Context) error {
 		return e.ask(ctx, func() (err error) {
 			p.bounds, err = e.boundsCovering(ctx, stored, p.id)
 
-			// An earlier run has paused it. It counts as behind, and must not keep us from reading the others.
-			if isBeyondEnd(err) && e.isRecorded(stored, p.id, err) {
-				return nil
+			// An earlier run has paused it. It counts as behind, and must not keep us from reading the others, unless the
+			// stream has gone back again since.
+			if isBeyondEnd(err) && isPausedAsTruncated(stored, p.id) {
+				if isNew, pausing := e.pauseIfTruncated(ctx, stored, p.id, err); !isNew {
+					return pausing
+				}
 			}
 
 			return err

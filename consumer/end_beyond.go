@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/retry"
@@ -35,16 +36,6 @@ const staleBoundsWait = 5 * time.Second
 
 func isPausedAsTruncated(stored *groups.Snapshot, id string) bool {
 	return stored.Controls.Paused[id].Survived != ""
-}
-
-// isRecorded reports whether a partition's pause records the truncation in an error. The stream may have gone back
-// further since the pause was set.
-func (e *streamEnd) isRecorded(stored *groups.Snapshot, id string, cause error) bool {
-	if _, isTruncated := errors.AsType[*TruncatedError](cause); !isTruncated {
-		return isPausedAsTruncated(stored, id)
-	}
-
-	return stored.Controls.Paused[id].Covers(pauseFor(&Partition{Group: e.source.Group, ID: id}, cause))
 }
 
 // onlyTruncated returns a [TruncatedError] if there are partitions, and all are paused because of one.
@@ -108,7 +99,9 @@ func (e *streamEnd) checkAll(
 			}
 
 			// This does not cancel the other calls. A restore truncates many partitions, and each needs its pause.
-			beyond[i] = errors.Join(err, e.pauseIfTruncated(ctx, stored, p.id, err))
+			_, pausing := e.pauseIfTruncated(ctx, stored, p.id, err)
+			beyond[i] = errors.Join(err, pausing)
+
 			return nil
 		})
 	}
@@ -117,20 +110,29 @@ func (e *streamEnd) checkAll(
 	return errors.Join(cmp.Or(beyond...), err)
 }
 
-// pauseIfTruncated pauses a partition as its owner would. If we left that to the owner, the stream could grow back
-// before that has opened it, and no later run would notice anything.
-func (e *streamEnd) pauseIfTruncated(ctx context.Context, stored *groups.Snapshot, id string, cause error) error {
-	if _, isTruncated := errors.AsType[*TruncatedError](cause); !isTruncated {
-		return nil
+// pauseIfTruncated pauses a partition as its owner would, and reports whether it has written a pause. If we left that
+// to the owner, the stream could grow back before that has opened it, and no later run would notice anything.
+func (e *streamEnd) pauseIfTruncated(
+	ctx context.Context, stored *groups.Snapshot, id string, cause error,
+) (isNew bool, _ error) {
+	truncated, isTruncated := errors.AsType[*TruncatedError](cause)
+	if !isTruncated {
+		return false, nil
 	}
 
 	ctx, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 
+	generation := progressOf(stored, id).Generation()
+	isBeyond := func(c tenure.Checkpoint) bool {
+		at := driver.Progress{Position: c.Position, State: c.State}
+		return !areOtherGenerations(at.Generation(), generation) && highestNumber(at) > truncated.Last
+	}
+
 	control := pauseFor(&Partition{Group: e.source.Group, ID: id}, cause)
-	reason, err := e.records.PauseAtCheckpoint(ctx, stored, id, control)
+	reason, err := e.records.PauseTruncated(ctx, e.source.Group, id, control, isBeyond)
 	if err != nil {
-		return fmt.Errorf("pause the partition: %w", err)
+		return false, fmt.Errorf("pause the partition: %w", err)
 	}
 
 	if reason != "" {
@@ -138,7 +140,7 @@ func (e *streamEnd) pauseIfTruncated(ctx context.Context, stored *groups.Snapsho
 			zap.String("partition", id), zap.String("reason", reason), zap.Error(cause))
 	}
 
-	return nil
+	return reason != "", nil
 }
 
 // confirm checks the checkpoints that have passed the end. They are usually at later events, but an operator may have

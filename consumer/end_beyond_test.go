@@ -92,6 +92,86 @@ func TestRunToEnd_RemembersSecondTruncation(t *testing.T) {
 	})
 }
 
+func TestRunToEnd_RemembersTruncationAfterReset(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("g", 0, 99)
+		require.NoError(t, <-w.runToEnd(s, w.each(nil)))
+
+		// The stream is restored to event 49, and grows again. The operator answers the pause with a reset.
+		s.set("g", 0, 49)
+		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), new(*consumer.TruncatedError))
+		s.set("g", 0, 90)
+		w.reset(tenure.At(80))
+
+		// Before the resume, the stream goes back behind that position.
+		s.set("g", 0, 60)
+		var truncated *consumer.TruncatedError
+		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), &truncated)
+		require.EqualValues(t, 60, truncated.Last)
+
+		// The pause is newer than the reset again, so "tenure partition resume" refuses.
+		stored := w.snapshot(w.operator())
+		pausedAt, err := w.operator().PausedAt(w.ctx, group, "0")
+		require.NoError(t, err)
+		require.Greater(t, pausedAt, stored.Written["0"])
+		require.Equal(t, "60", stored.Controls.Paused["0"].Survived)
+	})
+}
+
+func TestRunToEnd_RemembersTruncationWhileOwnerDrains(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("g", 0, 99)
+		w.start(s, w.each(takes(time.Second)), options{})
+		w.awaitHandled(80)
+		pass(100 * time.Millisecond)
+
+		// Ann pauses the partition during a call, and the stream is restored to event 49.
+		require.NoError(t, admin.SetControl(w.ctx, w.operator(), group, groups.Pause, groups.Control{SetBy: "ann"}, "0"))
+		s.set("g", 0, 49)
+
+		// The owner stores its last checkpoint while the run waits for the bounds.
+		slow := stating{s, func(source *consumer.Source) {
+			source.Bounds = func(ctx context.Context, id string) (consumer.Bounds, error) {
+				pass(2 * time.Second)
+				return s.bounds(ctx, id)
+			}
+		}}
+		require.ErrorAs(t, <-w.runToEnd(slow, w.each(nil)), new(*consumer.TruncatedError))
+
+		require.Equal(t, "49", w.snapshot(w.operator()).Controls.Paused["0"].Survived)
+	})
+}
+
+// Only the reason of the earlier pause says how to get the late event handled.
+func TestRunToEnd_QuotesPauseForLateEvent(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// Event 3 comes after the checkpoint of event 9, and the owner pauses the partition.
+		disordered := stream{open: func(context.Context, string, tenure.Position) (reader, error) {
+			isFirst := true
+
+			return func(context.Context, int) (page, error) {
+				if isFirst {
+					isFirst = false
+					return numbered(0, 1, 2, 4, 5, 6, 7, 8, 9), nil
+				}
+
+				pass(20 * time.Second)
+				return numbered(3), nil
+			}, nil
+		}}
+		owner := w.start(withBounds(disordered, "g", 9), w.each(nil), options{})
+		w.awaitPause()
+		require.NoError(t, owner.stop())
+
+		// Then the stream is restored to event 7.
+		require.ErrorAs(t, <-w.runToEnd(newTopic("g", 0, 7), w.each(nil)), new(*consumer.TruncatedError))
+
+		pause := w.snapshot(w.operator()).Controls.Paused["0"]
+		require.Equal(t, "7", pause.Survived)
+		require.Contains(t, pause.Reason, "--to sequence:2")
+	})
+}
+
 // "partition resume --lost" and a healing owner lift such a pause without looking for a truncation.
 func TestRunToEnd_ReplacesPauseOfLossAfterTruncation(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {

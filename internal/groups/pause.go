@@ -39,17 +39,17 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 	return err
 }
 
-// PauseAtCheckpoint pauses a partition because its checkpoint in a snapshot is beyond a truncation. It returns the
-// reason that it has stored, or "" if it has done nothing: either a pause already covers the truncation, or the
-// checkpoint has changed, because an operator may have dealt with the cause.
+// PauseTruncated pauses a partition whose stream has gone back, if isBeyond is true of its checkpoint. It returns the
+// reason that it has stored, or "" if it has done nothing: either a pause already records the truncation, or an operator
+// has moved the checkpoint back.
 //
 // It replaces any other pause. Suppose that Ann has paused the partition, and the stream is restored and grows back. If
 // her pause stayed, she could resume the partition, and it would miss the new events up to its checkpoint. Adding
 // Survived to her pause would not do, because commands and alerts look for Failed, even those of earlier versions.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) PauseAtCheckpoint(
-	ctx context.Context, since *Snapshot, partition string, control Control,
+func (s *Store) PauseTruncated(
+	ctx context.Context, group tenure.Group, partition string, control Control, isBeyond func(tenure.Checkpoint) bool,
 ) (reason string, err error) {
 	ctx, leave, err := s.Session.Enter(ctx)
 	if err != nil {
@@ -57,18 +57,33 @@ func (s *Store) PauseAtCheckpoint(
 	}
 	defer leave()
 
-	keys := s.Session.Keys
-	key := keys.Control(since.Group, string(Pause), partition)
-	isSameCheckpoint := txn.Unchanged(keys.Key(since.Group, record.KindCheckpoint, partition), since.Written[partition])
-
-	pause := control
-	var replaced int64 // the ModRevision of the existing pause
+	key := s.Session.Keys.Control(group, string(Pause), partition)
+	reads := []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(s.Session.Keys.Key(group, record.KindCheckpoint, partition))}
 
 	for {
-		unchanged := []clientv3.Cmp{txn.Unchanged(key, replaced), isSameCheckpoint}
+		found, err := s.Session.Txn.Commit(ctx, nil, reads, nil)
+		if err != nil {
+			return "", err
+		}
+
+		// A corrupt pause covers nothing, and a corrupt checkpoint is beyond nothing.
+		existing, _ := record.Decode[Control](found.Record(0).GetValue())
+		checkpoint, _, _ := record.DecodeCheckpoint(found.Record(1).GetValue())
+		pausedAt := found.Record(0).GetModRevision()
+
+		// A reset after a pause answers it, and lets the operator resume. Such a pause no longer protects the partition.
+		isAnswered := checkpoint.State.Reset && found.Record(1).GetModRevision() > pausedAt
+		if !isBeyond(checkpoint) || (existing.covers(control) && !isAnswered) {
+			return "", nil
+		}
+
+		pause := control
+		pause.Reason += existing.quote()
 		put := clientv3.OpPut(key, string(record.Encode(pause)))
 
-		result, err := s.Session.Txn.Commit(ctx, unchanged, []clientv3.Op{put}, []clientv3.Op{clientv3.OpGet(key)})
+		// We do not compare the checkpoint. A draining owner keeps changing it, and never looks at the stream again. If
+		// an operator has repaired the partition meanwhile, the cost is a needless pause, but no event is missed.
+		result, err := s.Session.Txn.Commit(ctx, []clientv3.Cmp{txn.Unchanged(key, pausedAt)}, []clientv3.Op{put}, nil)
 		if err != nil {
 			return "", err
 		}
@@ -76,34 +91,27 @@ func (s *Store) PauseAtCheckpoint(
 		if result.Succeeded {
 			return pause.Reason, nil
 		}
-
-		// A corrupt pause covers nothing.
-		found := result.Record(0)
-		existing, _ := record.Decode[Control](found.GetValue())
-		if found.GetModRevision() == replaced || existing.Covers(control) {
-			return "", nil
-		}
-
-		replaced = found.GetModRevision()
-		pause.Reason = control.Reason + existing.operatorsReason()
 	}
 }
 
-// Covers reports whether a pause records a truncation that goes back at least as far as that of another.
-func (c Control) Covers(other Control) bool {
+// covers reports whether a pause records a truncation that goes back at least as far as that of another.
+func (c Control) covers(other Control) bool {
 	survived, err := strconv.ParseInt(c.Survived, 10, 64)
 	last, _ := strconv.ParseInt(other.Survived, 10, 64)
 
 	return err == nil && survived <= last
 }
 
-// operatorsReason returns what a pause that replaces this one must add to its reason. The operator may want the
-// partition to stay paused after its repair.
-func (c Control) operatorsReason() string {
+// quote returns what a pause that replaces this one must add to its reason. The repair of a truncation does not deal
+// with this pause's cause.
+func (c Control) quote() string {
 	const intro = ". Resuming also ends the pause by "
 
-	if c.ByOperator() {
+	switch {
+	case c.ByOperator():
 		return strings.TrimSuffix(intro+c.SetBy+": "+c.Reason, ": ")
+	case c.Failed && c.Survived == "" && !c.Lost:
+		return intro + "its owner: " + c.Reason
 	}
 
 	if _, earlier, found := strings.Cut(c.Reason, intro); found {
