@@ -60,7 +60,7 @@ func (c *toEnd) truncatedEndsPause(truncated []*partition, began time.Duration) 
 	for _, p := range truncated {
 		if _, wasTold := c.ends[p.id]; wasTold && p.group.w.reachesEtcd(began) && !c.m.process.isDead() {
 			isPaused := !p.lacksPause() || p.log.pausedAt >= began
-			p.expectf(isPaused || p.group.w.excuses(limitMovedOn, p.log.ownerStoredAt > began), "%v has not paused it", c.m)
+			p.expectf(isPaused, "%v has not paused it", c.m)
 		}
 	}
 }
