@@ -5,7 +5,9 @@
 package loglimit
 
 import (
+	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -39,7 +41,7 @@ func New(log *zap.Logger) *zap.Logger {
 			return to
 		}
 
-		c := &core{Core: to, limits: &limits{messages: make(map[message]*bucket)}}
+		c := &core{Core: to, limits: &limits{messages: make(map[message]*bucket)}, unlimited: new(atomic.Int64)}
 		c.calls = timelimit.NewCalls(writeTimeout, func(dropped int) {
 			_ = c.Write(zapcore.Entry{
 				Level: zapcore.WarnLevel, Time: time.Now(), Message: "log was blocked, lines are missing",
@@ -50,11 +52,15 @@ func New(log *zap.Logger) *zap.Logger {
 	}))
 }
 
-// Off returns a logger without rate limits. Use it when the fields of every line matter.
+// Off returns a logger without rate limits, whose lines are not sampled either. Use it when the fields of every line
+// matter.
 func Off(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if limited, is := to.(*core); is {
-			return &core{Core: limited.Core, calls: limited.calls, flags: limited.flags}
+			derived := *limited
+			derived.limits = nil
+
+			return &derived
 		}
 
 		return to
@@ -65,17 +71,20 @@ func Off(log *zap.Logger) *zap.Logger {
 type core struct {
 	zapcore.Core
 
-	limits *limits // nil without limits
-	calls  *timelimit.Calls
-	flags  []string // see WithFlags
+	limits    *limits       // nil without limits
+	unlimited *atomic.Int64 // counts the lines without limits
+	calls     *timelimit.Calls
+	flags     []string // see WithFlags
 }
 
 // With implements [zapcore.Core].
 //
 //nolint:ireturn // The interface demands it.
 func (c *core) With(fields []zapcore.Field) zapcore.Core {
-	fields = completed(redacted(fields), c.flags)
-	return &core{Core: c.Core.With(fields), limits: c.limits, calls: c.calls, flags: c.flags}
+	derived := *c
+	derived.Core = c.Core.With(completed(redacted(fields), c.flags))
+
+	return &derived
 }
 
 // Check implements [zapcore.Core].
@@ -101,10 +110,18 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 
 // Write implements [zapcore.Core]. It returns before the line is written if that takes too long.
 func (c *core) Write(entry zapcore.Entry, fields []zapcore.Field) error {
+	// zap.NewProduction samples: in each second, it passes only 100 lines with the same message, and few after those. If
+	// a process logs the last positions of 300 partitions, most would be missing. So its Check gets a unique message.
+	checked := entry
+	if c.limits == nil {
+		checked.Message = fmt.Sprint(entry.Message, " ", c.unlimited.Add(1))
+	}
+
 	c.calls.Do(func() {
 		// If the core is a tee, its Write would send the line to all its cores, whatever their levels. Check selects
 		// those that want it.
-		if line := c.Core.Check(entry, nil); line != nil {
+		if line := c.Core.Check(checked, nil); line != nil {
+			line.Message = entry.Message
 			line.Write(completed(redacted(fields), c.flags)...)
 		}
 	})

@@ -80,6 +80,26 @@ func TestLogger_BlockedOutputDoesNotBlockCallers(t *testing.T) {
 	})
 }
 
+func TestOff_IsNotSampled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		// The program samples as zap.NewProduction does, and has a second destination that takes only fatal errors.
+		to, written := observer.New(zap.InfoLevel)
+		fatal, writtenAsFatal := observer.New(zap.FatalLevel)
+		log := New(zap.New(zapcore.NewSamplerWithOptions(zapcore.NewTee(to, fatal), time.Second, 100, 100)))
+
+		for partition := range 10_000 {
+			Off(log.With(zap.Int("partition", partition))).Error("last checkpoint lost")
+			log.Info("planned")
+		}
+
+		// The other lines are sampled, and the levels still apply.
+		require.Equal(t, 10_000, written.FilterMessage("last checkpoint lost").Len())
+		require.Equal(t, 199, written.FilterMessage("planned").Len())
+		require.Zero(t, writtenAsFatal.Len())
+	})
+}
+
 // A logger can be passed on, and is then limited once. Off removes the limit.
 func TestLogger_AppliesLimitOnce(t *testing.T) {
 	t.Parallel()
