@@ -109,12 +109,12 @@ func TestRunToEnd_RemembersTruncationAfterReset(t *testing.T) {
 		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), &truncated)
 		require.EqualValues(t, 60, truncated.Last)
 
-		// The pause is newer than the reset again, so "tenure partition resume" refuses.
+		// The pause is newer than the reset again, so "tenure partition resume" refuses. It keeps the lower number.
 		stored := w.snapshot(w.operator())
 		pausedAt, err := w.operator().PausedAt(w.ctx, group, "0")
 		require.NoError(t, err)
 		require.Greater(t, pausedAt, stored.Written["0"])
-		require.Equal(t, "60", stored.Controls.Paused["0"].Survived)
+		require.Equal(t, "49", stored.Controls.Paused["0"].Survived)
 	})
 }
 
@@ -168,7 +168,7 @@ func TestRunToEnd_QuotesPauseForLateEvent(t *testing.T) {
 
 		pause := w.snapshot(w.operator()).Controls.Paused["0"]
 		require.Equal(t, "7", pause.Survived)
-		require.Contains(t, pause.Reason, "--to sequence:2")
+		require.Regexp(t, "applies only to events that have survived: .* --to sequence:2", pause.Reason)
 	})
 }
 

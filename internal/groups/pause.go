@@ -79,6 +79,12 @@ func (s *Store) PauseTruncated(
 
 		pause := control
 		pause.Reason += existing.quote()
+
+		// That reset may have been a mistake, so the pause keeps the lower number.
+		if existing.covers(control) {
+			pause = existing
+		}
+
 		put := clientv3.OpPut(key, string(record.Encode(pause)))
 
 		// We do not compare the checkpoint. A draining owner keeps changing it, and never looks at the stream again. If
@@ -111,7 +117,8 @@ func (c Control) quote() string {
 	case c.ByOperator():
 		return strings.TrimSuffix(intro+c.SetBy+": "+c.Reason, ": ")
 	case c.Failed && c.Survived == "" && !c.Lost:
-		return intro + "its owner: " + c.Reason
+		// It may advise a reset to a number that the stream has lost, which would pass new events.
+		return intro + "its owner, whose advice applies only to events that have survived: " + c.Reason
 	}
 
 	if _, earlier, found := strings.Cut(c.Reason, intro); found {
