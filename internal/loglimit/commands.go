@@ -15,10 +15,7 @@ import (
 func WithFlags(log *zap.Logger, flags []string) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if limited, is := to.(*core); is {
-			derived := *limited
-			derived.flags = flags
-
-			return &derived
+			return &core{Core: limited.Core, limits: limited.limits, calls: limited.calls, flags: flags}
 		}
 
 		return to

@@ -5,9 +5,7 @@
 package loglimit
 
 import (
-	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -25,6 +23,10 @@ const (
 // writeTimeout is how long a caller waits for a line to be written.
 const writeTimeout = 250 * time.Millisecond
 
+// maxOffers is how often a line without limits is offered to the program's core. Concurrent lines compete for each turn
+// that a sampler grants, so it is far above the 100 that one line needs.
+const maxOffers = 10_000
+
 // New returns a logger that writes each warning and error in bursts of at most ten, and then once every ten seconds.
 // The field not_logged counts the lines suppressed since the previous one. Derived loggers share these limits unless
 // they have a different name. If log is nil, warnings and errors go to [slog.Default].
@@ -41,7 +43,7 @@ func New(log *zap.Logger) *zap.Logger {
 			return to
 		}
 
-		c := &core{Core: to, limits: &limits{messages: make(map[message]*bucket)}, unlimited: new(atomic.Int64)}
+		c := &core{Core: to, limits: &limits{messages: make(map[message]*bucket)}}
 		c.calls = timelimit.NewCalls(writeTimeout, func(dropped int) {
 			_ = c.Write(zapcore.Entry{
 				Level: zapcore.WarnLevel, Time: time.Now(), Message: "log was blocked, lines are missing",
@@ -52,15 +54,11 @@ func New(log *zap.Logger) *zap.Logger {
 	}))
 }
 
-// Off returns a logger without rate limits, whose lines are not sampled either. Use it when the fields of every line
-// matter.
+// Off returns a logger without rate limits. Use it when the fields of every line matter.
 func Off(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if limited, is := to.(*core); is {
-			derived := *limited
-			derived.limits = nil
-
-			return &derived
+			return &core{Core: limited.Core, calls: limited.calls, flags: limited.flags}
 		}
 
 		return to
@@ -71,20 +69,17 @@ func Off(log *zap.Logger) *zap.Logger {
 type core struct {
 	zapcore.Core
 
-	limits    *limits       // nil without limits
-	unlimited *atomic.Int64 // counts the lines without limits
-	calls     *timelimit.Calls
-	flags     []string // see WithFlags
+	limits *limits // nil without limits
+	calls  *timelimit.Calls
+	flags  []string // see WithFlags
 }
 
 // With implements [zapcore.Core].
 //
 //nolint:ireturn // The interface demands it.
 func (c *core) With(fields []zapcore.Field) zapcore.Core {
-	derived := *c
-	derived.Core = c.Core.With(completed(redacted(fields), c.flags))
-
-	return &derived
+	fields = completed(redacted(fields), c.flags)
+	return &core{Core: c.Core.With(fields), limits: c.limits, calls: c.calls, flags: c.flags}
 }
 
 // Check implements [zapcore.Core].
@@ -110,23 +105,28 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 
 // Write implements [zapcore.Core]. It returns before the line is written if that takes too long.
 func (c *core) Write(entry zapcore.Entry, fields []zapcore.Field) error {
-	// zap.NewProduction samples: in each second, it passes only 100 lines with the same message, and few after those. If
-	// a process logs the last positions of 300 partitions, most would be missing. So its Check gets a unique message.
-	checked := entry
-	if c.limits == nil {
-		checked.Message = fmt.Sprint(entry.Message, " ", c.unlimited.Add(1))
-	}
-
 	c.calls.Do(func() {
-		// If the core is a tee, its Write would send the line to all its cores, whatever their levels. Check selects
-		// those that want it.
-		if line := c.Core.Check(checked, nil); line != nil {
-			line.Message = entry.Message
+		if line := c.offer(entry); line != nil {
 			line.Write(completed(redacted(fields), c.flags)...)
 		}
 	})
 
 	return nil
+}
+
+// offer returns the line with those of the program's cores that want it, or nil if none does. The Write of a tee would
+// send it to all its cores, whatever their levels.
+func (c *core) offer(entry zapcore.Entry) *zapcore.CheckedEntry {
+	line := c.Core.Check(entry, nil)
+
+	// zap.NewProduction samples: after 100 lines with one message in a second, it takes only every 100th. If a process
+	// logs the last positions of 300 partitions, most would be missing. So we offer such a line until it is its turn. A
+	// unique message would pass immediately, but cores that route or filter by message would no longer match it.
+	for offers := 1; line == nil && c.limits == nil && offers < maxOffers; offers++ {
+		line = c.Core.Check(entry, nil)
+	}
+
+	return line
 }
 
 func notLogged(lines int) zapcore.Field { return zap.Int("not_logged", lines) }

@@ -100,6 +100,35 @@ func TestOff_IsNotSampled(t *testing.T) {
 	})
 }
 
+// without is a core that rejects one message.
+type without struct {
+	zapcore.Core
+
+	message string
+}
+
+func (w without) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if entry.Message == w.message {
+		return to
+	}
+
+	return w.Core.Check(entry, to)
+}
+
+func TestOff_ObeysFilterByMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		to, written := observer.New(zap.InfoLevel)
+		log := Off(New(zap.New(without{to, "partition was recreated"})))
+
+		log.Warn("partition was recreated")
+		log.Warn("last checkpoint lost")
+
+		require.Len(t, written.All(), 1)
+		require.Equal(t, "last checkpoint lost", written.All()[0].Message)
+	})
+}
+
 // A logger can be passed on, and is then limited once. Off removes the limit.
 func TestLogger_AppliesLimitOnce(t *testing.T) {
 	t.Parallel()
