@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/consumer/consumertest"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/groups/admin/edit"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
@@ -105,16 +106,12 @@ func TestRunToEnd_RemembersTruncationAfterReset(t *testing.T) {
 
 		// Before the resume, the stream goes back behind that position.
 		s.set("g", 0, 60)
-		var truncated *consumer.TruncatedError
-		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), &truncated)
-		require.EqualValues(t, 60, truncated.Last)
+		require.ErrorAs(t, <-w.runToEnd(s, w.each(nil)), new(*consumer.TruncatedError))
 
-		// The pause is newer than the reset again, so "tenure partition resume" refuses. It keeps the lower number.
+		// The pause keeps the lower number, and "tenure partition resume" refuses.
 		stored := w.snapshot(w.operator())
-		pausedAt, err := w.operator().PausedAt(w.ctx, group, "0")
-		require.NoError(t, err)
-		require.Greater(t, pausedAt, stored.Written["0"])
 		require.Equal(t, "49", stored.Controls.Paused["0"].Survived)
+		require.True(t, edit.NeedsTruncate(stored, "0"))
 	})
 }
 

@@ -69,27 +69,18 @@ func (s *Store) PauseTruncated(
 		// A corrupt pause covers nothing, and a corrupt checkpoint is beyond nothing.
 		existing, _ := record.Decode[Control](found.Record(0).GetValue())
 		checkpoint, _, _ := record.DecodeCheckpoint(found.Record(1).GetValue())
-		pausedAt := found.Record(0).GetModRevision()
-
-		// A reset after a pause answers it, and lets the operator resume. Such a pause no longer protects the partition.
-		isAnswered := checkpoint.State.Reset && found.Record(1).GetModRevision() > pausedAt
-		if !isBeyond(checkpoint) || (existing.covers(control) && !isAnswered) {
+		if !isBeyond(checkpoint) || existing.covers(control) {
 			return "", nil
 		}
 
 		pause := control
 		pause.Reason += existing.quote()
-
-		// That reset may have been a mistake, so the pause keeps the lower number.
-		if existing.covers(control) {
-			pause = existing
-		}
-
+		isSamePause := txn.Unchanged(key, found.Record(0).GetModRevision())
 		put := clientv3.OpPut(key, string(record.Encode(pause)))
 
 		// We do not compare the checkpoint. A draining owner keeps changing it, and never looks at the stream again. If
 		// an operator has repaired the partition meanwhile, the cost is a needless pause, but no event is missed.
-		result, err := s.Session.Txn.Commit(ctx, []clientv3.Cmp{txn.Unchanged(key, pausedAt)}, []clientv3.Op{put}, nil)
+		result, err := s.Session.Txn.Commit(ctx, []clientv3.Cmp{isSamePause}, []clientv3.Op{put}, nil)
 		if err != nil {
 			return "", err
 		}

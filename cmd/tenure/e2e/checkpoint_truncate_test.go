@@ -165,13 +165,17 @@ func TestPartitionResume_NeedsTruncateAfterStreamWentBack(t *testing.T) {
 	}
 }
 
-func TestPartitionResume_AcceptsResetAfterPause(t *testing.T) {
+func TestPartitionResume_AcceptsOnlyResetToSurvivingEvent(t *testing.T) {
 	t.Parallel()
 	s := see(t)
-	s.pauseAsTruncated(`{"sequence_number":999,"reset":true}`)
+	s.pauseAsTruncated(`{"sequence_number":41}`)
 
-	// The first reset had gone too far. The stream has grown since, and the operator corrects the position.
-	s.operate("checkpoint reset shop/orders 0 --to sequence:30").require(t, exitOK)
+	// The operator mistypes a reset, and undoes it. The new events 20 to 41 would be missed.
+	s.operate("checkpoint reset shop/orders 0 --to sequence:190").require(t, exitOK)
+	s.operate("checkpoint reset shop/orders 0 --to sequence:41").require(t, exitOK)
+	s.operate("partition resume shop/orders 0").require(t, exitFailure, "would miss new events")
+
+	s.operate("checkpoint reset shop/orders 0 --to sequence:19").require(t, exitOK)
 	s.operate("partition resume shop/orders 0").require(t, exitOK)
 }
 

@@ -97,20 +97,9 @@ func (s *operation) checkResumable(before *groups.Snapshot, partitions []string)
 			return err
 		}
 
+		// A reset since the pause is no exception. It may only have undone a mistyped one, or name a lost event.
 		if !edit.NeedsTruncate(before, id) {
 			continue
-		}
-
-		// If the operator has answered the pause with a reset, the position refers to the new events.
-		if before.Checkpoints.Get(id).State.Reset {
-			pausedAt, err := s.store.PausedAt(s.ctx, s.group, id)
-			if err != nil {
-				return fmt.Errorf("read the pause: %w", err)
-			}
-
-			if before.Written[id] > pausedAt {
-				continue
-			}
 		}
 
 		return &problem.Error{
