@@ -386,6 +386,13 @@ func (p *partition) wasLostWithEtcd(at time.Duration) bool {
 		w.excuses(limitFirstOnEmpty, at <= p.lost.wasOverruledAt)
 }
 
+// wasJustPutBack reports whether the partition's checkpoint is the one that its owner had before the loss. It replaces
+// what a reader without a claim has written to the empty etcd.
+func (p *partition) wasJustPutBack() bool {
+	stored := p.group.records["checkpoint/"+p.id]
+	return p.group.w.excuses(limitPutBack, p.lost != nil && slices.Contains(p.lost.acknowledged, stored))
+}
+
 // wasEmptiedSince reports whether the group has lost its records since a time.
 func (g *group) wasEmptiedSince(at time.Duration) bool {
 	return g.loss != nil && at <= g.loss.emptiedAt

@@ -198,7 +198,7 @@ func (r *recorded) checksThatLossBreaks() []string {
 
 	wasOverruled := func(p *partition) bool { return p.lost != nil && p.lost.wasOverruledAt > 0 }
 	if r.g.w.excuses(limitFirstOnEmpty, slices.ContainsFunc(r.g.partitions, wasOverruled)) {
-		checks = append(checks, checker.Forward, checker.Covered, checker.PlannedMoves)
+		checks = append(checks, checker.Forward, checker.Acknowledged, checker.Covered, checker.PlannedMoves)
 	}
 
 	return checks

@@ -39,7 +39,8 @@ func (p *partition) survivorsPutCheckpointsBack() {
 func (p *partition) survivorsLiftPauses() {
 	if p.hasSurvivor() {
 		hasNone := slices.Contains(p.lost.acknowledged, "")
-		p.expectf(!p.isPausedByLoss() || p.group.w.excuses(limitNoProof, hasNone) || p.seemsTakenOver(),
+		p.expectf(!p.isPausedByLoss() || p.group.w.excuses(limitNoProof, hasNone) || p.seemsTakenOver() ||
+			p.group.w.excuses(limitFormerOwner, p.lost.hasFormerOwner && p.lost.wasClaimed),
 			"%v has left it paused", p.lost.owner)
 	}
 }

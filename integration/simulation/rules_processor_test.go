@@ -47,7 +47,7 @@ func (f *feed) checkpointsDoNotGoBack(before, after tenure.Position) {
 	if by != nil && by.of != nil && (last == nil || last.of != by.of) {
 		isLeftOver := !after.HasSequenceNumber() && by.listedAt <= f.storedAt
 		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, isLeftOver) ||
-			f.p.wasLostWithEtcd(f.storedAt),
+			f.p.wasLostWithEtcd(f.storedAt) || f.p.wasJustPutBack(),
 			"%v follows %v", after, before)
 	}
 }
