@@ -387,7 +387,7 @@ func (p *partition) wasLostWithEtcd(at time.Duration) bool {
 }
 
 // wasJustPutBack reports whether the partition's checkpoint is the one that its owner had before the loss. It replaces
-// what a reader without a claim has written to the empty etcd.
+// what others have written to the empty etcd, even if one of them still owns the partition.
 func (p *partition) wasJustPutBack() bool {
 	stored := p.group.records["checkpoint/"+p.id]
 	return p.group.w.excuses(limitPutBack, p.lost != nil && slices.Contains(p.lost.acknowledged, stored))
