@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/upgrade/internal/program"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -44,6 +45,7 @@ func TestFrozen_RecordsAreReadWhole(t *testing.T) {
 }
 
 func TestFrozen_NothingIsCorrupt(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // Doctor watches the owners for eight seconds.
 	t.Parallel()
 
 	forEachSet(t, func(_ *testing.T, _ frozenSet, c *cluster) { c.requireNothingCorrupt(current) })

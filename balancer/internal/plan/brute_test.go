@@ -44,6 +44,8 @@ func requireBest(t *testing.T, in Input) {
 
 // TestAssign_AllSmallGroups tests all small groups of equal members.
 func TestAssign_AllSmallGroups(t *testing.T) {
+	t.Parallel()
+
 	for members := range 4 {
 		for partitions := range 6 {
 			in := uniform(partitions, members)
@@ -80,6 +82,8 @@ func TestAssign_AllSmallExclusionSets(t *testing.T) {
 
 // TestAssign_RandomGroups compares the plans of small groups of all kinds with all possible assignments.
 func TestAssign_RandomGroups(t *testing.T) {
+	t.Parallel()
+
 	d := random(t)
 	for range *instances {
 		requireBest(t, d.group(d(0, 5), d(0, 3)))
@@ -88,6 +92,8 @@ func TestAssign_RandomGroups(t *testing.T) {
 
 // TestAssign_StopsFewestPartitions does the same for groups in which some partitions are unstarted.
 func TestAssign_StopsFewestPartitions(t *testing.T) {
+	t.Parallel()
+
 	d := random(t)
 	for range *instances {
 		in := d.group(d(0, 5), d(0, 3))
@@ -99,6 +105,8 @@ func TestAssign_StopsFewestPartitions(t *testing.T) {
 // TestAssign_RandomUniformGroups tests larger groups of equal members, with every choice of the members that own one
 // partition more.
 func TestAssign_RandomUniformGroups(t *testing.T) {
+	t.Parallel()
+
 	d := random(t)
 	for range *instances {
 		in := d.uniform(d(0, 40), d(1, 8))

@@ -279,6 +279,8 @@ func leastLoad(events []float64, members []Candidate) float64 {
 // TestAssign_SimulatedStreams simulates fleets that balance by count, by load, and like the Kinesis client. With -v, it
 // logs a table. Add -worlds 100 to compare changes of the planner.
 func TestAssign_SimulatedStreams(t *testing.T) {
+	t.Parallel()
+
 	t.Log("| | shared by | busiest member by the best division: mean | worst | moves an hour |")
 	for _, kind := range streams {
 		for _, by := range []struct {

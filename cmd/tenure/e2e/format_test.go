@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 const laterKeys = "/tenure/v1/local/tenants/later/"
@@ -64,6 +66,7 @@ func TestLaterFormat_CommandsRefuseGroup(t *testing.T) {
 }
 
 func TestLaterFormat_DoctorOnlyAdvisesUpgrade(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // Doctor watches the owners for eight seconds.
 	t.Parallel()
 	s := seeLaterGroup(t, "control/partitions")
 

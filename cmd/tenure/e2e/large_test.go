@@ -159,6 +159,7 @@ func TestCheckpointReset_CountsItsChangesIfInterrupted(t *testing.T) {
 
 // The group has an owner that is no member, a member that is away, loads, and corrupt, failing and unowned partitions.
 func TestNamedReads_AnswerAsInSmallGroup(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	s := see(t)
 
@@ -256,6 +257,7 @@ func TestCompletion_InLargeGroup(t *testing.T) {
 const departedPages = session.PageSize + 50
 
 func TestCheckpointDelete_RemovedWorksPageByPage(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.
 	t.Parallel()
 	s := see(t)
 	s.putMany(billingKeys+"checkpoint/t%05d", departedPages, `{"sequence_number":1}`)

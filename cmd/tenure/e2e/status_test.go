@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -72,9 +73,14 @@ func TestStatus_MetricsAddressInUse(t *testing.T) {
 // the monitor's page, or the metrics and probes of the monitor and the member. The rest of the error is visible to
 // readers of etcd, and on the page with --public-errors.
 func TestSecrets_RedactedFromWorkerFailures(t *testing.T) {
+	t.Parallel()
+
 	const key = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=" // made up
-	t.Setenv("EVENTHUB_CONNECTION_STRING", "Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey="+key)
 	f := newFleet(t, 1)
+	f.redirect = func(c *exec.Cmd) {
+		c.Env = append(c.Env, "EVENTHUB_CONNECTION_STRING=Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey="+key)
+	}
+
 	member, private, public := etcdtest.FreeAddress(t), etcdtest.FreeAddress(t), etcdtest.FreeAddress(t)
 	f.start("monitor", "--metrics-addr", private).logged("serving page", 1)
 	f.start("monitor", "--metrics-addr", public, "--public-errors").logged("serving page", 1)

@@ -83,12 +83,13 @@ func TestDrain_DuringStartsLogsNoWarning(t *testing.T) {
 	core, warnings := observer.New(zap.WarnLevel)
 	s := newSupervisor(t, func(o *Options) { o.Log = zap.New(core) }, "/bin/sh", "-c", ":")
 
+	var handlers sync.WaitGroup
+
 	for range 30 {
 		// All partitions drain as soon as the first worker has finished.
 		draining := make(chan struct{})
 		drain := sync.OnceFunc(func() { close(draining) })
 
-		var handlers sync.WaitGroup
 		for i := range maxQueued {
 			p := newFakePartition(strconv.Itoa(i))
 			p.draining = draining
@@ -102,8 +103,10 @@ func TestDrain_DuringStartsLogsNoWarning(t *testing.T) {
 			})
 		}
 
-		handlers.Wait()
+		// A handler whose worker has exited during the drain still waits for a late signal, so the rounds overlap.
+		<-draining
 	}
 
+	handlers.Wait()
 	require.Empty(t, warnings.All())
 }

@@ -45,6 +45,8 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GORACE", "atexit_sleep_ms=0"); err != nil {
 		panic(err)
 	}
+
+	testkit.RaiseParallelism()
 	goleak.VerifyTestMain(m)
 }
 
