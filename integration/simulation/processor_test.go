@@ -362,7 +362,7 @@ func (pr *processor) choose(listed []tenure.Ownership) (wanted []tenure.Ownershi
 func (pr *processor) closeReader(p *partition, cause error) {
 	if r := pr.readers[p]; r != nil {
 		pr.w.tracef("%v closes reader %d of %v: %v", pr.m, r.index, p, cause)
-		pr.w.after(tick, func() { pr.readersCloseOnlyForRivals(p, cause) })
+		pr.w.after(tick, func() { pr.readersCloseOnlyForRivals(p, r, cause) })
 
 		r.close()
 		delete(pr.readers, p)

@@ -13,8 +13,12 @@ import (
 
 // A processor without a rival never has to close a reader: no listing, claim or checkpoint says that the partition is
 // lost. The write of a rival may reach the model after the result that it has caused, so this is called later.
-func (pr *processor) readersCloseOnlyForRivals(p *partition, cause error) {
-	isExcused := pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute) || pr.m.mayBeUnaware() ||
+func (pr *processor) readersCloseOnlyForRivals(p *partition, r *feedReader, cause error) {
+	// After a revocation, the reader stays open until the next listing, which a cut can delay.
+	wasRevoked := pr.m.process.unaware.overlap(r.listedAt, pr.w.now())
+
+	isExcused := pr.hasRival[p] || pr.w.wasRolledBack(pr.w.now()-2*time.Minute) ||
+		pr.w.excuses(limitRevocation, wasRevoked) ||
 		pr.w.excuses(limitLostReaders, p.group.wasEmptiedSince(pr.w.now()-2*time.Minute))
 	pr.m.expectf(isExcused, "it has lost %v: %v", p, cause)
 }
