@@ -126,6 +126,21 @@ keda() {
 	go build -C "$module" -o "$folder/bin/keda-adapter" "${unoptimized[@]}" ./cmd/adapter
 }
 
+# disk NAME NODE SIZE creates a volume that a manifest can claim.
+disk() {
+	mkdir -p "$state/disks/$1"
+	kubectl apply -f - > /dev/null <<-END
+		apiVersion: v1
+		kind: PersistentVolume
+		metadata: {name: disk$1}
+		spec:
+		  capacity: {storage: $3}
+		  accessModes: [ReadWriteOnce]
+		  local: {path: "$state/disks/$1"}
+		  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [$2]}]}]}}
+	END
+}
+
 # image FILE CONFIG NAME...: packs the folder files in the format of "docker save".
 image() {
 	local file=$1 config=$2
@@ -219,18 +234,9 @@ plane() {
 	start dns dns -conf Corefile
 	for n in 1 2 3; do
 		start "node$n" unshare --mount --pid --fork --kill-child --mount-proc "$repository/integration/cluster/up.sh" --node "$n"
-		mkdir -p "disks/$n"
-		kubectl apply -f - > /dev/null <<-END # a disk of the kind that etcd.yaml asks for
-			apiVersion: v1
-			kind: PersistentVolume
-			metadata: {name: disk$n}
-			spec:
-			  capacity: {storage: 20Gi}
-			  accessModes: [ReadWriteOnce]
-			  local: {path: "$state/disks/$n"}
-			  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [node$n]}]}]}}
-		END
+		disk "$n" "node$n" 20Gi # for etcd.yaml
 	done
+	disk backups node1 50Gi # for etcd-backup.yaml
 	until [[ $(kubectl get nodes --no-headers 2> /dev/null | grep -c ' Ready') == 3 ]]; do sleep 0.5; done
 	# Last, because it exits when its node gets an address.
 	start proxy kube-proxy --kubeconfig=kubeconfig --proxy-mode=nftables --hostname-override=node1 --masquerade-all \
