@@ -40,8 +40,8 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 }
 
 // PauseTruncated pauses a partition whose stream has gone back, if isBeyond is true of its checkpoint. It returns the
-// reason that it has stored, or "" if it has done nothing: either a pause already records the truncation, or an operator
-// has moved the checkpoint back.
+// reason that it has stored, or "" if it has done nothing: either a pause already records the truncation, or an
+// operator has moved the checkpoint back.
 //
 // It replaces any other pause. Suppose that Ann has paused the partition, and the stream is restored and grows back. If
 // her pause stayed, she could resume the partition, and it would miss the new events up to its checkpoint. Adding
@@ -58,7 +58,8 @@ func (s *Store) PauseTruncated(
 	defer leave()
 
 	key := s.Session.Keys.Control(group, string(Pause), partition)
-	reads := []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(s.Session.Keys.Key(group, record.KindCheckpoint, partition))}
+	checkpointKey := s.Session.Keys.Key(group, record.KindCheckpoint, partition)
+	reads := []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(checkpointKey)}
 
 	for {
 		found, err := s.Session.Txn.Commit(ctx, nil, reads, nil)

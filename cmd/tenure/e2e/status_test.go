@@ -78,7 +78,8 @@ func TestSecrets_RedactedFromWorkerFailures(t *testing.T) {
 	const key = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=" // made up
 	f := newFleet(t, 1)
 	f.redirect = func(c *exec.Cmd) {
-		c.Env = append(c.Env, "EVENTHUB_CONNECTION_STRING=Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey="+key)
+		c.Env = append(c.Env,
+			"EVENTHUB_CONNECTION_STRING=Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey="+key)
 	}
 
 	member, private, public := etcdtest.FreeAddress(t), etcdtest.FreeAddress(t), etcdtest.FreeAddress(t)
