@@ -39,8 +39,7 @@ func (p *partition) survivorsPutCheckpointsBack() {
 func (p *partition) survivorsLiftPauses() {
 	if p.hasSurvivor() {
 		hasNone := slices.Contains(p.lost.acknowledged, "")
-		p.expectf(!p.isPausedByLoss() || p.group.w.excuses(limitNoProof, hasNone) || p.seemsTakenOver() ||
-			p.group.w.excuses(limitFormerOwner, p.lost.hasFormerOwner && p.lost.wasClaimed),
+		p.expectf(!p.isPausedByLoss() || p.group.w.excuses(limitNoProof, hasNone) || p.seemsTakenOver(),
 			"%v has left it paused", p.lost.owner)
 	}
 }
