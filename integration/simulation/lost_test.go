@@ -298,10 +298,10 @@ func (g *group) wroteRecord(m *member) {
 	}
 
 	switch l := g.loss; {
-	case l == nil || l.isMarked:
+	case l == nil:
 	case slices.Contains(l.informed, m):
 		m.survivorsPauseFirst()
-	default:
+	case !l.isMarked:
 		l.wasPreceded = true
 	}
 }

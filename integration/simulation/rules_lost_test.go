@@ -7,7 +7,7 @@ import "slices"
 // A process that knows of checkpoints pauses the group before it joins the new etcd or claims anything there.
 func (m *member) survivorsPauseFirst() {
 	g := m.group
-	m.expectf(g.w.excuses(limitFirstOnEmpty, g.loss.wasPreceded) || g.loss.isMarked, "it has not paused the group")
+	m.expectf(g.loss.isMarked || g.w.excuses(limitFirstOnEmpty, g.loss.wasPreceded), "it has not paused the group")
 }
 
 // A partition that had a checkpoint is not claimed without one, unless an operator has resumed it, or no survivor was
