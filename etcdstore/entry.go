@@ -188,10 +188,10 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 
 	claim.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
 
-	// After an outage, an empty etcd may even have passed the old one's revision. The reclaim then needs the claim, and it
-	// forgets a member's claims in any case.
-	if s.session.IsManaged() && known.term.Err() != nil && isEmpty {
-		return
+	// After an outage, this response may come from an empty etcd that has passed the old one's revision. An owner that it
+	// shows is then no successor, and the reclaim must put our checkpoint back.
+	if known.term.Err() != nil && known.hasLastCheckpoint() {
+		s.lostInOutage[key] = known.lastCheckpoint()
 	}
 
 	known.claim = nil

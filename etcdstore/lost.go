@@ -19,25 +19,46 @@ import (
 
 // This file gives package heal what a store knows, in case etcd loses its data.
 
-// lastCheckpoints returns the partitions whose records the store believes to be its own.
+// lastCheckpoints returns the partitions whose records the store believed to be its own while it trusted its lease.
 func (s *Store) lastCheckpoints() []heal.Owned {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	var all []heal.Owned
-	for _, known := range s.entries {
-		// A relinquished or taken partition has probably advanced under another owner.
-		if c := known.claim; c != nil && c.record.OwnerID != "" && !known.isTaken() {
-			all = append(all, heal.Owned{
-				Group: c.record.Group, PartitionID: c.record.PartitionID, Fence: known.revision,
-				Checkpoint: c.last, Revision: c.expected,
-			})
+	all := maps.Clone(s.lostInOutage)
+	for key, known := range s.entries {
+		if known.hasLastCheckpoint() {
+			all[key] = known.lastCheckpoint()
 		}
 	}
 
-	slices.SortFunc(all, func(a, b heal.Owned) int { return cmp.Compare(a.PartitionID, b.PartitionID) })
+	byID := func(a, b heal.Owned) int { return cmp.Compare(a.PartitionID, b.PartitionID) }
 
-	return all
+	return slices.SortedFunc(maps.Values(all), byID)
+}
+
+// hasLastCheckpoint reports whether the store can vouch for the partition's checkpoint, or for its absence. A
+// relinquished or taken partition has probably advanced under another owner.
+func (e *entry) hasLastCheckpoint() bool {
+	return e.claim != nil && e.claim.record.OwnerID != "" && !e.isTaken()
+}
+
+// lastCheckpoint returns what package heal needs to know of the entry's claim.
+func (e *entry) lastCheckpoint() heal.Owned {
+	c := e.claim
+
+	return heal.Owned{
+		Group: c.record.Group, PartitionID: c.record.PartitionID, Fence: e.revision,
+		Checkpoint: c.last, Revision: c.expected,
+	}
+}
+
+// forgetLostInOutage is called once package heal has seen these partitions. They have other owners, so their
+// checkpoints would be outdated at the next loss.
+func (s *Store) forgetLostInOutage() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	clear(s.lostInOutage)
 }
 
 // logPositionsIfStranded logs the store's checkpoints if only a cluster responds that its client does not follow. The

@@ -23,15 +23,4 @@ func findKnownFailure(rule string, subject any) *knownFailure {
 }
 
 // knownFailures is empty unless a fix has to wait.
-func knownFailures() []*knownFailure {
-	return []*knownFailure{{
-		// Bob was cut off before the loss, and Alice has taken his partition. His Processor returns first, and claims it
-		// despite the pause. Alice takes him for her successor, so the pause stays until an operator lifts it.
-		name:  "former-owner-claims-before-survivor",
-		rules: []string{"survivorsLiftPauses"},
-		applies: func(subject any) bool {
-			p, isPartition := subject.(*partition)
-			return isPartition && !p.group.hasOnlyMembers() && p.lost.hasFormerOwner && p.lost.wasClaimed
-		},
-	}}
-}
+func knownFailures() []*knownFailure { return nil }

@@ -30,7 +30,6 @@ type loss struct {
 // trail is the recent past of a partition's records, which tells what processes may know about them.
 type trail struct {
 	checkpoints []storedValue // oldest first
-	revision    int64         // of the latest one
 	owner       *member       // or nil; processors count too
 	owners      []*member     // all that it has had
 
@@ -293,9 +292,7 @@ func (g *group) wroteRecord(m *member) {
 		m.firstRecordAt = g.w.now()
 	}
 
-	if g.loss != nil && m.returnRevision == 0 {
-		m.returnRevision = g.revision
-	}
+	m.hasRejoined = g.loss != nil
 
 	switch l := g.loss; {
 	case l == nil:
@@ -331,7 +328,6 @@ func (p *partition) followOwner(ownerID string) {
 func (p *partition) followCheckpoint(value string) {
 	w, lost := p.group.w, p.lost
 	if lost == nil {
-		p.trail.revision = p.group.revision
 		p.trail.checkpoints = append(p.trail.checkpoints, storedValue{value, w.now()})
 		p.trail.begunAt = p.trail.checkpoints[0].at
 		return
@@ -366,13 +362,6 @@ func (p *partition) wasResumed() bool { return p.trail.resumedAt >= p.group.loss
 
 // hasSurvivor reports whether the partition's owner has outlived the loss.
 func (p *partition) hasSurvivor() bool { return p.lost.owner != nil && p.lost.owner.isLive() }
-
-// seemsTakenOver reports whether a new process has claimed the partition, and the survivor has met that at a revision
-// which the old etcd could have had.
-func (p *partition) seemsTakenOver() bool {
-	isLate := p.lost.owner.returnRevision == 0 || p.lost.owner.returnRevision >= p.trail.revision
-	return p.group.w.excuses(limitTakenOver, p.group.loss.wasPreceded && p.lost.wasClaimed && isLate)
-}
 
 // wasLostWithEtcd reports whether an empty etcd may have taken what the partition had stored at a time.
 func (p *partition) wasLostWithEtcd(at time.Duration) bool {

@@ -39,8 +39,7 @@ func (p *partition) survivorsPutCheckpointsBack() {
 func (p *partition) survivorsLiftPauses() {
 	if p.hasSurvivor() {
 		hasNone := slices.Contains(p.lost.acknowledged, "")
-		p.expectf(!p.isPausedByLoss() || p.group.w.excuses(limitNoProof, hasNone) || p.seemsTakenOver(),
-			"%v has left it paused", p.lost.owner)
+		p.expectf(!p.isPausedByLoss() || p.group.w.excuses(limitNoProof, hasNone), "%v has left it paused", p.lost.owner)
 	}
 }
 
@@ -55,7 +54,7 @@ func (p *partition) operatorsPausesComeBack() {
 
 	// If a process has lifted the pause when it put its checkpoint back, it may have stopped since.
 	isUninformed := func(m *member) bool {
-		hasSurvived := m.isLive() || m.returnRevision > 0
+		hasSurvived := m.isLive() || m.hasRejoined
 		return hasSurvived && !slices.Contains(g.loss.informed, m) && m.firstRecordAt > 0
 	}
 
