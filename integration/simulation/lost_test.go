@@ -53,6 +53,8 @@ type lostPartition struct {
 	acknowledged []string // One of these is the last that its owner knows of.
 	pause        string   // an operator's that informed members must have known; "" for none
 
+	steps []outcome // of a job's part
+
 	isKnown         bool // to all informed processes
 	hasFormerOwner  bool // Another process may still take itself for the owner.
 	isBack          bool // One of acknowledged was put back.
@@ -211,6 +213,10 @@ func (g *group) recordLoss(stoppedAt time.Duration) {
 			lost.pause = g.records["control/pause/"+p.id]
 		}
 
+		if p.part != nil {
+			lost.steps = slices.Clone(p.part.steps)
+		}
+
 		lost.isKnown = isOld(t.begunAt) && !p.wasDropped && p.isListed()
 		lost.hasFormerOwner = (!g.hasOnlyMembers() && !isOld(t.movedAt)) ||
 			slices.ContainsFunc(g.members, func(m *member) bool {
@@ -346,6 +352,10 @@ func (p *partition) followCheckpoint(value string) {
 		lost.wasOverruledAt = w.now()
 		w.disturbAll(auditInterval)
 
+		if p.part != nil {
+			p.part.recallLostSteps()
+		}
+
 		if p.log != nil {
 			// The series of skips is part of the checkpoint that was replaced.
 			p.log.skipsInARow = 0
@@ -354,6 +364,19 @@ func (p *partition) followCheckpoint(value string) {
 				e.fate = fateUnsure
 			}
 		}
+	}
+}
+
+// recallLostSteps counts the steps from before the loss again. A new process has started the part over, but the
+// checkpoint that was put back continues after them.
+func (p *part) recallLostSteps() {
+	lost := p.p.lost
+	if lost == nil || len(p.steps) >= len(lost.steps) {
+		return
+	}
+
+	if p.world().excuses(limitPutBack, lost.wasOverruledAt > 0) {
+		p.steps = append(p.steps, lost.steps[len(p.steps):]...)
 	}
 }
 
