@@ -188,11 +188,13 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 
 	claim.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
 
-	// After an outage, this response may come from an empty etcd that has passed the old one's revision. An owner that it
-	// shows is then no successor, and the reclaim must put our checkpoint back.
-	if known.term.Err() != nil && known.hasLastCheckpoint() {
-		s.lostInOutage[key] = known.lastCheckpoint()
+	// Without either record, nothing suggests a successor.
+	succeededAt := at
+	if isEmpty {
+		succeededAt = 0
 	}
+
+	s.noteLossInOutage(claim, succeededAt)
 
 	known.claim = nil
 	known.revision = at

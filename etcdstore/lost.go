@@ -52,6 +52,20 @@ func (e *entry) lastCheckpoint() heal.Owned {
 	}
 }
 
+// noteLossInOutage keeps the checkpoint of a claim that a response has shown to be lost, if its term had already ended.
+// That response may come from an empty etcd that has passed the old one's revision. An owner that it shows is then no
+// successor, and the reclaim must put our checkpoint back. The caller must hold Store.mu.
+func (s *Store) noteLossInOutage(claim *Claim, succeededAt int64) {
+	known := s.entries[claim.key]
+	if known.claim != claim || known.term.Err() == nil || !known.hasLastCheckpoint() {
+		return
+	}
+
+	lost := known.lastCheckpoint()
+	lost.SucceededAt = succeededAt
+	s.lostInOutage[claim.key] = lost
+}
+
 // forgetLostInOutage is called once package heal has seen these partitions. They have other owners, so their
 // checkpoints would be outdated at the next loss.
 func (s *Store) forgetLostInOutage() {
@@ -69,7 +83,7 @@ func (s *Store) logPositionsIfStranded() {
 
 	for canTell && s.session.Keeper.Err() != nil {
 		if client.IsStranded() {
-			heal.LogPositions(s.session.Log, s.lastCheckpoints())
+			s.logPositions()
 			return
 		}
 
@@ -88,8 +102,12 @@ func (s *Store) logPositionsIfCutOff() {
 
 // logFinalPositions logs the checkpoints of a store that closes without etcd, once. If etcd returns empty, no process
 // can put them back.
-func (s *Store) logFinalPositions() {
-	s.finalPositions.Do(func() { heal.LogPositions(s.session.Log, s.lastCheckpoints()) })
+func (s *Store) logFinalPositions() { s.finalPositions.Do(s.logPositions) }
+
+// logPositions logs the checkpoints that have no known successor. A program may well stop because it has seen one.
+func (s *Store) logPositions() {
+	hasSuccessor := func(o heal.Owned) bool { return o.SucceededAt > 0 }
+	heal.LogPositions(s.session.Log, slices.DeleteFunc(s.lastCheckpoints(), hasSuccessor))
 }
 
 // groupMemory is what listings have shown about a whole group.

@@ -84,24 +84,24 @@ func (s *Store) release(ctx context.Context, claims ...*Claim) error {
 	defer s.mu.Unlock()
 
 	for i, claim := range released {
-		s.releaseCompleted(claim, results[i].Err != nil || s.mayComeFromEmptyEtcd(claim, results[i]))
+		result := results[i]
+		if result.Err == nil && !result.Succeeded {
+			s.noteLossInOutage(claim, result.Revision)
+		}
+
+		s.releaseCompleted(claim, result.Err != nil || s.mayComeFromEmptyEtcd(claim, result))
 	}
 
 	return err
 }
 
-// mayComeFromEmptyEtcd reports whether a release has found no record of the claim, either after an outage or at an
-// earlier revision than the store has seen. If the store forgot the claim, its reclaim could not put the checkpoint
-// back. If the response was merely slow, an audit finds that out. The caller must hold Store.mu.
+// mayComeFromEmptyEtcd reports whether a release has found no record of the claim, at an earlier revision than the
+// store has seen. If the store forgot the claim, its reclaim could not put the checkpoint back. If the response was
+// merely slow, an audit finds that out. The caller must hold Store.mu.
 func (s *Store) mayComeFromEmptyEtcd(claim *Claim, result txn.Result) bool {
-	known := s.entries[claim.key]
-	if result.Succeeded || known.claim != claim {
-		return false
-	}
-
 	seen := max(claim.revision, claim.expected, s.session.HighestRevision())
 
-	return known.term.Err() != nil || result.Revision < seen
+	return !result.Succeeded && result.Revision < seen
 }
 
 // endAsReleased ends a claim before its release is sent, so that a reclaim does not restore it even if the request

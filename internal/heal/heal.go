@@ -29,6 +29,9 @@ type Owned struct {
 	// was none.
 	Checkpoint []byte
 	Revision   int64
+
+	// SucceededAt is the revision of a response that has since shown the partition in other hands, or 0.
+	SucceededAt int64
 }
 
 // Healer heals the groups of one session. Its calls must not overlap.
@@ -88,7 +91,12 @@ func (h *Healer) Heal(ctx context.Context, owned []Owned) (wasLost bool, err err
 
 	wasLost = h.lostRevision > 0
 
+	// A response with a higher revision than this etcd has came from the lost one, so it has shown a true successor.
+	hasSuccessor := func(o Owned) bool { return o.SucceededAt > revision }
+
 	for _, g := range all {
+		g.owned = slices.DeleteFunc(g.owned, hasSuccessor)
+
 		wasHealed, err := g.heal(ctx, h.lostRevision)
 		if err != nil {
 			return false, fmt.Errorf("heal group %v after etcd has lost data: %w", g.name, err)

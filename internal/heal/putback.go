@@ -3,8 +3,10 @@ package heal
 import (
 	"bytes"
 	"context"
+	"errors"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -36,8 +38,12 @@ func (g *group) putBack(ctx context.Context, isProven bool) (bool, error) {
 		var written []Owned
 
 		for _, p := range partitions {
+			vouches, err := g.vouchesFor(ctx, p, isProven)
+
 			switch {
-			case g.vouchesFor(p, isProven):
+			case err != nil:
+				return false, err
+			case vouches:
 				writes = append(writes, g.transaction(p))
 				written = append(written, p.Owned)
 			case isProven && !bytes.Equal(p.stored.GetValue(), p.Checkpoint):
@@ -95,14 +101,14 @@ func (g *group) read(ctx context.Context, owned []Owned) ([]partition, error) {
 }
 
 // vouchesFor reports whether a partition should get the process's checkpoint back, or none if the process had none.
-func (g *group) vouchesFor(p partition, isProven bool) bool {
+func (g *group) vouchesFor(ctx context.Context, p partition, isProven bool) (bool, error) {
 	// A checkpoint that we could not read may be incomplete, and one of a later version must stay.
 	if _, _, err := record.DecodeCheckpoint(p.Checkpoint); p.Checkpoint != nil && err != nil {
-		return false
+		return false, nil //nolint:nilerr // Such a checkpoint must not stop the healing of the others.
 	}
 
 	if record.RefuseLater(p.stored) != nil {
-		return false
+		return false, nil //nolint:nilerr // likewise
 	}
 
 	isPaused := record.IsLossPause(p.pause.GetValue())
@@ -110,14 +116,43 @@ func (g *group) vouchesFor(p partition, isProven bool) bool {
 	// The process that has paused the group may not have known this partition, or an operator's pause has
 	// replaced its own.
 	if isProven {
-		return isPaused || (p.stored == nil && p.Checkpoint != nil)
+		return isPaused || (p.stored == nil && p.Checkpoint != nil), nil
+	}
+
+	if !isPaused || p.Checkpoint == nil {
+		return false, nil
 	}
 
 	// Suppose that this process was the first on the empty etcd, started the partition in the wrong place, and has now
-	// lost its lease in an ordinary way. Its checkpoint is then still in etcd, and must not lift the pause.
-	isStillStored := p.stored.GetModRevision() == p.Revision || g.session.IsOwn(record.WriteID(p.stored))
+	// lost its lease in an ordinary way. Its checkpoint must not lift the pause.
+	isFromNewEtcd, err := g.wasStoredHere(ctx, p)
 
-	return isPaused && p.Checkpoint != nil && !isStillStored
+	return !isFromNewEtcd, err
+}
+
+// wasStoredHere reports whether the process has its checkpoint from this etcd, and not from a lost one.
+func (g *group) wasStoredHere(ctx context.Context, p partition) (bool, error) {
+	if p.stored == nil {
+		return false, nil
+	}
+
+	if p.stored.ModRevision == p.Revision || g.session.IsOwn(record.WriteID(p.stored)) {
+		return true, nil
+	}
+
+	// Another new process may have replaced it, so only etcd's history can tell.
+	earlier, err := txn.Retry(ctx, g.session.Txn, func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return g.session.Client.Get(ctx, string(p.stored.Key), clientv3.WithRev(p.Revision))
+	})
+
+	switch {
+	case errors.Is(err, rpctypes.ErrCompacted) || errors.Is(err, rpctypes.ErrFutureRev):
+		return false, nil
+	case err != nil:
+		return false, err
+	}
+
+	return len(earlier.Kvs) > 0 && bytes.Equal(earlier.Kvs[0].Value, p.Checkpoint), nil
 }
 
 // transaction returns the transaction that puts a partition's checkpoint back, and lifts the pause of the loss.
