@@ -179,6 +179,22 @@ func TestPartitionResume_AcceptsOnlyResetToSurvivingEvent(t *testing.T) {
 	s.operate("partition resume shop/orders 0").require(t, exitOK)
 }
 
+func TestPartitionResume_NeedsTruncateForExactlyOnceHandler(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.pauseAsTruncated(`{"sequence_number":41,"ledger":"record=main applied=0,42,0"}`)
+
+	// A reset leaves the numbers 20 to 41 in the database, which would omit the new events that have them.
+	for _, to := range []string{"25", "19"} {
+		s.operate("checkpoint reset shop/orders 0 --to sequence:"+to).require(t, exitOK)
+		s.operate("partition resume shop/orders 0").
+			require(t, exitFailure, "its exactly-once record has not", "If the stream has lost nothing, add --force")
+	}
+
+	s.operate("checkpoint truncate shop/orders 0 --after 19").require(t, exitOK)
+	s.operate("partition resume shop/orders 0").require(t, exitOK)
+}
+
 func TestPartitionResume_ForceOverridesFalseAlarm(t *testing.T) {
 	t.Parallel()
 	s := see(t)
