@@ -274,6 +274,19 @@ func TestOverdueRequest_OfNewProcessLiftsNoPause(t *testing.T) {
 	})
 }
 
+func TestOverdueRequest_OfNewProcessLiftsNoPauseAfterCompaction(t *testing.T) {
+	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
+		s.succeed(o)
+		s.etcd.Compact()
+		s.pauseAsSurvivor()
+
+		o.link.Heal()
+		o.request()
+		elapse(settle)
+		require.Equal(s.t, []string{"0"}, s.pausedByLoss(), s.record("checkpoint/0"))
+	})
+}
+
 func TestConsumer_ThatStopsAfterOrdinaryOutageLogsNoPosition(t *testing.T) {
 	run(t, func(s *site) {
 		newConsumers(s, consumer.StartAtLatest)

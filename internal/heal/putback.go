@@ -125,13 +125,13 @@ func (g *group) vouchesFor(ctx context.Context, p partition, isProven bool) (boo
 
 	// Suppose that this process was the first on the empty etcd, started the partition in the wrong place, and has now
 	// lost its lease in an ordinary way. Its checkpoint must not lift the pause.
-	isFromNewEtcd, err := g.wasStoredHere(ctx, p)
+	mayBeMisplaced, err := g.mayBeFromHere(ctx, p)
 
-	return !isFromNewEtcd, err
+	return !mayBeMisplaced, err
 }
 
-// wasStoredHere reports whether the process has its checkpoint from this etcd, and not from a lost one.
-func (g *group) wasStoredHere(ctx context.Context, p partition) (bool, error) {
+// mayBeFromHere reports whether the process may have its checkpoint from this etcd, and not from a lost one.
+func (g *group) mayBeFromHere(ctx context.Context, p partition) (bool, error) {
 	if p.stored == nil {
 		return false, nil
 	}
@@ -146,8 +146,9 @@ func (g *group) wasStoredHere(ctx context.Context, p partition) (bool, error) {
 	})
 
 	switch {
-	case errors.Is(err, rpctypes.ErrCompacted) || errors.Is(err, rpctypes.ErrFutureRev):
-		return false, nil
+	case errors.Is(err, rpctypes.ErrCompacted):
+		// A pause that stays needs an operator, but one that is wrongly lifted skips events.
+		return true, nil
 	case err != nil:
 		return false, err
 	}

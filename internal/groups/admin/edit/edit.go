@@ -175,23 +175,6 @@ func NeedsTruncate(since *groups.Snapshot, partition string) bool {
 	return highest > survived || slices.ContainsFunc(retriesOf(c), isLost)
 }
 
-// LedgerNeedsTruncate reports whether a partition is paused because its stream has gone back, and no operator has
-// asked its ledger to forget the lost events. The ledger would omit the new events with their numbers, wherever the
-// checkpoint is. Its summary proves nothing, because it may lag behind the ledger.
-func LedgerNeedsTruncate(since *groups.Snapshot, partition string) bool {
-	c := since.Checkpoints.Get(partition)
-
-	survived, err := strconv.ParseInt(since.Controls.Paused[partition].Survived, 10, 64)
-	if err != nil || !c.Position.HasSequenceNumber() || c.State.Ledger == "" {
-		return false
-	}
-
-	// This cannot fail, because the record was validated.
-	request, _ := ledger.DecodeForget(c.State.Forget)
-
-	return request.After() > survived
-}
-
 // Reset sets the position, and clears what belongs to the old one: the list, the retries, the count of skips and its
 // limit, and whether the partition is blocked or finished. With reapply, it asks a ledger to forget the events after
 // the new position. Without, it takes back an earlier request of that kind.

@@ -22,8 +22,7 @@ const resumeHelp = `Resume paused partitions. The command does not wait until me
 --all lifts every pause that an operator has set. If an owner has paused its partition, for example
 because the stream was truncated, that pause stays and the exit status is 1. Do what its reason says,
 and resume the partition by its name. If its stream has gone back, that needs "tenure checkpoint
-truncate" first, or --force after a false alarm. To continue at a new event, truncate, reset, and
-add --force.
+truncate" first, or --force after a false alarm or a reset to a new event.
 
 --lost lifts the pauses that the fleet has set because etcd has lost its data, and no others. --all
 keeps those. Partitions without a checkpoint then start as new ones do, so they repeat or skip
@@ -98,26 +97,19 @@ func (s *operation) checkResumable(before *groups.Snapshot, partitions []string)
 			return err
 		}
 
-		switch {
-		case edit.LedgerNeedsTruncate(before, id):
-			return s.wouldMissEvents(before, id, "exactly-once record", "If the stream has lost nothing")
-
 		// A reset since the pause is no exception. It may only have undone a mistyped one, or name a lost event.
-		case edit.NeedsTruncate(before, id):
-			return s.wouldMissEvents(before, id, "checkpoint",
-				"If the stream has lost nothing, or you have reset to a new event on purpose")
+		if !edit.NeedsTruncate(before, id) {
+			continue
+		}
+
+		return &problem.Error{
+			What: fmt.Sprintf("nothing was resumed: partition %s would miss new events, because its stream has gone back "+
+				"to sequence number %s or earlier, and its checkpoint has not", id, before.Controls.Paused[id].Survived),
+			Do: advice.Run("If the stream has lost nothing, or you have reset to a new event on purpose, add --force. "+
+				"Otherwise, with N as the last event that has survived, first run:",
+				"tenure checkpoint truncate", s.group.String(), id).With("--after", "N"),
 		}
 	}
 
 	return nil
-}
-
-// wouldMissEvents is the refusal to resume a truncated partition. stale names what still has the lost events.
-func (s *operation) wouldMissEvents(before *groups.Snapshot, id, stale, whenToForce string) error {
-	return &problem.Error{
-		What: fmt.Sprintf("nothing was resumed: partition %s would miss new events, because its stream has gone back "+
-			"to sequence number %s or earlier, and its %s has not", id, before.Controls.Paused[id].Survived, stale),
-		Do: advice.Run(whenToForce+", add --force. Otherwise, with N as the last event that has survived, first run:",
-			"tenure checkpoint truncate", s.group.String(), id).With("--after", "N"),
-	}
 }
