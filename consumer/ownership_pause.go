@@ -24,7 +24,7 @@ func pauseReason(p *Partition, err error) string {
 	if truncated, ok := errors.AsType[*TruncatedError](err); ok {
 		return fmt.Sprintf("the stream has gone back to sequence number %d or earlier, and reuses the later numbers. "+
 			"With N as the last event that has survived, or -1 if none has, run: %s. "+
-			"If a reset or a skip has gone past the end, undo that and resume instead",
+			"If a reset or a skip has gone past the end, undo that and resume with --force instead",
 			truncated.Last, shell.Command("tenure checkpoint truncate", p.Group.String(), p.ID).With("--after", "N"))
 	}
 

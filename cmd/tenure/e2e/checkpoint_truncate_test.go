@@ -165,33 +165,30 @@ func TestPartitionResume_NeedsTruncateAfterStreamWentBack(t *testing.T) {
 	}
 }
 
-func TestPartitionResume_AcceptsOnlyResetToSurvivingEvent(t *testing.T) {
+func TestPartitionResume_AcceptsNoResetInPlaceOfTruncate(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.pauseAsTruncated(`{"sequence_number":41}`)
 
-	// The operator mistypes a reset, and undoes it. The new events 20 to 41 would be missed.
-	s.operate("checkpoint reset shop/orders 0 --to sequence:190").require(t, exitOK)
-	s.operate("checkpoint reset shop/orders 0 --to sequence:41").require(t, exitOK)
-	s.operate("partition resume shop/orders 0").require(t, exitFailure, "would miss new events")
-
+	// The database of an exactly-once handler would keep the numbers 20 to 41, and omit the new events that have them.
 	s.operate("checkpoint reset shop/orders 0 --to sequence:19").require(t, exitOK)
-	s.operate("partition resume shop/orders 0").require(t, exitOK)
+	s.operate("partition resume shop/orders 0").require(t, exitFailure, "may miss new events")
+
+	s.operate("checkpoint delete shop/orders 0").require(t, exitOK)
+	s.operate("partition resume shop/orders 0").require(t, exitFailure, "may miss new events")
 }
 
-func TestPartitionResume_NeedsTruncateForExactlyOnceHandler(t *testing.T) {
+func TestPartitionResume_AcceptsOnlyResetToSurvivingEvent(t *testing.T) {
 	t.Parallel()
 	s := see(t)
-	s.pauseAsTruncated(`{"sequence_number":41,"ledger":"record=main applied=0,42,0"}`)
-
-	// A reset leaves the numbers 20 to 41 in the database, which would omit the new events that have them.
-	for _, to := range []string{"25", "19"} {
-		s.operate("checkpoint reset shop/orders 0 --to sequence:"+to).require(t, exitOK)
-		s.operate("partition resume shop/orders 0").
-			require(t, exitFailure, "its exactly-once record has not", "If the stream has lost nothing, add --force")
-	}
-
+	s.pauseAsTruncated(`{"sequence_number":41}`)
 	s.operate("checkpoint truncate shop/orders 0 --after 19").require(t, exitOK)
+
+	// The operator returns to the old position. The new events 20 to 41 would be missed.
+	s.operate("checkpoint reset shop/orders 0 --to sequence:41").require(t, exitOK)
+	s.operate("partition resume shop/orders 0").require(t, exitFailure, "may miss new events")
+
+	s.operate("checkpoint reset shop/orders 0 --to sequence:19").require(t, exitOK)
 	s.operate("partition resume shop/orders 0").require(t, exitOK)
 }
 

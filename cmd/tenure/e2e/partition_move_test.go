@@ -196,8 +196,8 @@ func TestPartitionPauseAndResume_KeepPauseOfOwner(t *testing.T) {
 	require.Empty(t, s.stored(billingKeys+"control/pause/4"))
 	require.JSONEq(t, truncated, s.stored(billingKeys+"control/pause/11"))
 
-	// The operator has to name it.
-	s.operate("partition resume orders/billing 11").require(t, exitOK)
+	// The operator has to name it, and to overrule the owner.
+	s.operate("partition resume orders/billing 11 --force").require(t, exitOK)
 	require.Empty(t, s.stored(billingKeys+"control/pause/11"))
 }
 

@@ -159,14 +159,20 @@ func Truncate(since *groups.Snapshot, r Request, last int64) (tenure.Checkpoint,
 	return c, nil
 }
 
-// NeedsTruncate reports whether a partition is paused because its stream has gone back, and its checkpoint still has
-// numbers that [Truncate] would cut.
+// NeedsTruncate reports whether a partition is paused because its stream has gone back, and still has numbers that
+// [Truncate] would cut.
 func NeedsTruncate(since *groups.Snapshot, partition string) bool {
 	c := since.Checkpoints.Get(partition)
 
 	survived, err := strconv.ParseInt(since.Controls.Paused[partition].Survived, 10, 64)
-	if err != nil || !c.Position.HasSequenceNumber() {
+	if err != nil {
 		return false
+	}
+
+	// A low checkpoint is not enough. A ledger or a Loop's snapshot would still have the lost numbers, and omit the new
+	// events. After a deletion or an import, the checkpoint does not even show whether there is one.
+	if request, _ := ledger.DecodeForget(c.State.Forget); request.After() > survived {
+		return true
 	}
 
 	isLost := func(entry record.Retry) bool { return entry.SequenceNumber > survived }

@@ -22,7 +22,8 @@ const resumeHelp = `Resume paused partitions. The command does not wait until me
 --all lifts every pause that an operator has set. If an owner has paused its partition, for example
 because the stream was truncated, that pause stays and the exit status is 1. Do what its reason says,
 and resume the partition by its name. If its stream has gone back, that needs "tenure checkpoint
-truncate" first, or --force after a false alarm or a reset to a new event.
+truncate" first, or --force after a false alarm. To continue at a new event, truncate, reset, and
+add --force.
 
 --lost lifts the pauses that the fleet has set because etcd has lost its data, and no others. --all
 keeps those. Partitions without a checkpoint then start as new ones do, so they repeat or skip
@@ -84,9 +85,8 @@ func (s *operation) liftPauses(before *groups.Snapshot, partitions []string) ([]
 	})
 }
 
-// checkResumable returns an error if a partition would miss events, because its stream has gone back and its checkpoint
-// has not. Once the stream has grown past the checkpoint again, the next owner would notice nothing. See also
-// [checkNotLost].
+// checkResumable returns an error if a partition may miss events, because its stream has gone back and it was not
+// truncated. Once the stream has grown again, the next owner would notice nothing. See also [checkNotLost].
 func (s *operation) checkResumable(before *groups.Snapshot, partitions []string) error {
 	if s.flags.force {
 		return nil
@@ -103,10 +103,10 @@ func (s *operation) checkResumable(before *groups.Snapshot, partitions []string)
 		}
 
 		return &problem.Error{
-			What: fmt.Sprintf("nothing was resumed: partition %s would miss new events, because its stream has gone back "+
-				"to sequence number %s or earlier, and its checkpoint has not", id, before.Controls.Paused[id].Survived),
-			Do: advice.Run("If the stream has lost nothing, or you have reset to a new event on purpose, add --force. "+
-				"Otherwise, with N as the last event that has survived, first run:",
+			What: fmt.Sprintf("nothing was resumed: partition %s may miss new events, because its stream has gone back "+
+				"to sequence number %s or earlier, and reuses the later numbers", id, before.Controls.Paused[id].Survived),
+			Do: advice.Run("If the stream has lost nothing, or you have truncated and then reset to a new event, "+
+				"add --force. Otherwise, with N as the last event that has survived, first run:",
 				"tenure checkpoint truncate", s.group.String(), id).With("--after", "N"),
 		}
 	}
