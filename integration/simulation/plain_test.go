@@ -141,6 +141,17 @@ func (r *recorded) record(m *member, name string, report testmember.Report) {
 	}
 }
 
+// shortenTrust corrects the reports of a member whose clock has jumped forward. It stops trusting its lease earlier
+// than it has stated, and may then revoke it.
+func (r *recorded) shortenTrust(name string, by time.Duration) {
+	now := r.g.w.now()
+	for i, report := range r.reports[name] {
+		if report.Trusted > now {
+			r.reports[name][i].Trusted = max(now, report.Trusted-by)
+		}
+	}
+}
+
 // fail makes a plain handler fail: on a broken machine, after some progress in a poisoned partition, and at random.
 func (r *recorded) fail(m *member, p *partition, handled int64) error {
 	w := r.g.w

@@ -396,6 +396,12 @@ func (p *process) suspend(s step) {
 func (p *process) jumpClock(s step) {
 	p.disturb(0)
 	p.clock.jump(s.For.get())
+
+	for _, m := range p.members {
+		if r, isRecorded := m.group.work.(*recorded); isRecorded {
+			r.shortenTrust(p.name, time.Duration(float64(s.For.get())/p.clock.rate))
+		}
+	}
 }
 
 // blockLog blocks the process's log, like a pipe that is not being read. That excuses only one delay of 250 ms.
