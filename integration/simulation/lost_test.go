@@ -60,6 +60,7 @@ type lostPartition struct {
 	isBack          bool // One of acknowledged was put back.
 	isIntact        bool // checkpoint was put back before any claim, so the loss excuses nothing.
 	wasClaimed      bool // in the new etcd
+	wasPaused       bool // likewise
 	wasOverruledAt  time.Duration
 	earlierVersions map[string]bool // all checkpoints from before the loss that the model has seen
 }
@@ -181,7 +182,11 @@ func (g *group) recordLoss(stoppedAt time.Duration) {
 	w := g.w
 	g.loss = &loss{stoppedAt: stoppedAt, emptiedAt: w.now()}
 
-	wasConnected := func(m *member) bool { return !m.process.faults.overlap(stoppedAt-timeToLearn, stoppedAt-1) }
+	// A member that hangs gives its lease up, and learns nothing until it continues.
+	wasConnected := func(m *member) bool {
+		since := stoppedAt - timeToLearn
+		return !m.process.faults.overlap(since, stoppedAt-1) && !m.hangs.overlap(since, stoppedAt-1)
+	}
 	isOld := func(at time.Duration) bool { return at > 0 && at < stoppedAt-timeToLearn }
 	hasCheckpoints := slices.ContainsFunc(g.partitions, func(p *partition) bool { return isOld(p.trail.begunAt) })
 
@@ -270,7 +275,12 @@ func (g *group) followForLoss(key string, kv *mvccpb.KeyValue) {
 
 	switch id, isPause := strings.CutPrefix(key, "control/pause/"); {
 	case isPause:
-		g.partition(id).trail.pausedAt = w.now()
+		p := g.partition(id)
+		p.trail.pausedAt = w.now()
+
+		if p.lost != nil {
+			p.lost.wasPaused = true
+		}
 
 	case key == "control/"+record.ControlLost && g.loss != nil:
 		g.loss.isMarked = !decode[record.Loss](value).Provisional
@@ -385,6 +395,21 @@ func (p *partition) wasResumed() bool { return p.trail.resumedAt >= p.group.loss
 
 // hasSurvivor reports whether the partition's owner has outlived the loss.
 func (p *partition) hasSurvivor() bool { return p.lost.owner != nil && p.lost.owner.isLive() }
+
+// hasUninformedSurvivor reports whether a process may have paused the group with outdated knowledge. It may have
+// stopped since.
+func (g *group) hasUninformedSurvivor() bool {
+	return slices.ContainsFunc(g.members, func(m *member) bool {
+		hasSurvived := m.isLive() || m.hasRejoined
+		return hasSurvived && !slices.Contains(g.loss.informed, m) && m.firstRecordAt > 0
+	})
+}
+
+// wasOverlooked reports whether the group was paused without the partition, which its first process may not have known.
+func (p *partition) wasOverlooked() bool {
+	g := p.group
+	return g.loss.isMarked && !p.lost.wasPaused && (!p.lost.isKnown || g.hasUninformedSurvivor())
+}
 
 // wasLostWithEtcd reports whether an empty etcd may have taken what the partition had stored at a time.
 func (p *partition) wasLostWithEtcd(at time.Duration) bool {

@@ -20,7 +20,7 @@ func (p *partition) partitionsDoNotStartOver() {
 
 	p.expectf(g.records["checkpoint/"+p.id] != "" || w.excuses(limitNotPutBack, p.wasResumed()) ||
 		w.excuses(limitFirstOnEmpty, g.loss.wasPreceded) || w.excuses(limitFormerOwner, p.lost.hasFormerOwner) ||
-		w.excuses(limitUnlearned, !p.lost.isKnown || slices.Contains(p.lost.acknowledged, "")),
+		w.excuses(limitUnlearned, !p.lost.isKnown || slices.Contains(p.lost.acknowledged, "") || p.wasOverlooked()),
 		"%v starts it over", p.trail.owner)
 }
 
@@ -30,7 +30,8 @@ func (p *partition) survivorsPutCheckpointsBack() {
 	g, w := p.group, p.group.w
 	if p.hasSurvivor() && !slices.Contains(p.lost.acknowledged, "") {
 		p.expectf(p.lost.isBack || w.excuses(limitFormerOwner, p.lost.hasFormerOwner) ||
-			w.excuses(limitFirstOnEmpty, g.loss.wasPreceded) || w.excuses(limitNotPutBack, p.wasResumed()),
+			w.excuses(limitFirstOnEmpty, g.loss.wasPreceded) || w.excuses(limitNotPutBack, p.wasResumed()) ||
+			w.excuses(limitUnlearned, p.wasOverlooked() && p.lost.wasClaimed),
 			"%v has not put back %s", p.lost.owner, p.lost.checkpoint)
 	}
 }
@@ -52,14 +53,8 @@ func (p *partition) operatorsPausesComeBack() {
 
 	isRenewed := p.pause().SetAt.After(g.w.began.Add(g.loss.stoppedAt))
 
-	// If a process has lifted the pause when it put its checkpoint back, it may have stopped since.
-	isUninformed := func(m *member) bool {
-		hasSurvived := m.isLive() || m.hasRejoined
-		return hasSurvived && !slices.Contains(g.loss.informed, m) && m.firstRecordAt > 0
-	}
-
 	p.expectf(g.records["control/pause/"+p.id] == p.lost.pause || isRenewed ||
 		g.w.excuses(limitFirstOnEmpty, g.loss.wasPreceded) ||
-		g.w.excuses(limitUnlearned, slices.ContainsFunc(g.members, isUninformed)),
+		g.w.excuses(limitUnlearned, g.hasUninformedSurvivor()),
 		"its pause is %q, and was %s", g.records["control/pause/"+p.id], p.lost.pause)
 }
