@@ -49,7 +49,7 @@ To guard against a mistyped number, the event must be known to block the partiti
 named it, it directly follows the checkpoint, or later ones are handled. With --force, a consumer
 skips any event that is not handled yet, such as one that kills the process before it can be named.
 Check that number well. If it is beyond the end of the stream, the partition is paused until you
-undo the skip and resume it, and an event hub's consumer skips that event when it arrives.
+undo the skip and resume with --force. An event hub's consumer skips that event when it arrives.
 
 A consumer in Go and "tenure consume" need only the sequence number. Workers that resume at offsets,
 and the Event Hubs SDKs, also need the event's offset, as they would have stored it. So if the
