@@ -182,6 +182,8 @@ func (s *shop) requireApplied(old, added int) {
 }
 
 func TestResume_AfterStreamWentBackOmitsNoEvent(t *testing.T) {
+	t.Parallel()
+
 	binary := tenurebin.Path(t)
 	etcd := etcdtest.Start(t)
 
