@@ -13,6 +13,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -224,4 +227,34 @@ func countFirstCopies(client *network.TxnCounter) *atomic.Int64 {
 	}, nil)
 
 	return &count
+}
+
+// With more time the claim would be repeated under the next lease, so the error must tell that the time ran out.
+func TestClaim_ReportsTheDeadlineThatMeetsALostLease(t *testing.T) {
+	t.Parallel()
+
+	simulate(t, 1, func(t *simulation) {
+		// The store waits only a moment for its logger, so the deadline must come sooner.
+		ctx := t.within(200 * time.Millisecond)
+
+		// The store logs this after etcd's response, and before it decides whether to repeat the claim.
+		core, _ := observer.New(zap.DebugLevel)
+		log := zap.New(core, zap.Hooks(func(entry zapcore.Entry) error {
+			if entry.Message == "claimed" {
+				<-ctx.Done()
+			}
+			return nil
+		}))
+
+		client, _ := t.etcd.Client()
+		keeper := t.keeper(client)
+		store := startStore(t.T, client, keeper, &Options{Logger: log})
+		term, err := keeper.Term(ctx)
+		require.NoError(t, err)
+		t.etcd.Revoke(int64(term.ID()))
+
+		_, err = store.Claim(ctx, t.group, "a", []string{"0"}, nil)
+		require.ErrorIs(t, err, tenure.ErrLeaseGone)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	})
 }
