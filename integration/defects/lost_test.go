@@ -20,7 +20,7 @@ func losses() []Defect {
 			edit(heal, "heal.go", `(!isProven && g.mark == nil)`, `!isProven`),
 		}, Finder{lost, "TestConsumer_LateOwnerTakesPausesAsProof"}},
 		{"A process that was first on an empty etcd vouches for its own checkpoints", []build.Edit{
-			edit(heal, "putback.go", `&& !isStillStored`, `&& (!isStillStored || true)`),
+			edit(heal, "putback.go", `return !mayBeMisplaced`, `return !mayBeMisplaced || true`),
 		}, Finder{lost, "TestNewProcess_DoesNotLiftPauseOfDeadOwner"}},
 		{"A straggler pauses the fleet that has replaced its own", []build.Edit{
 			edit(heal, "pause.go", `settledAfter = time.Minute`, `settledAfter = time.Hour`),
