@@ -20,7 +20,10 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-func TestHoldover_KeepsHandlersApart(t *testing.T) { holdovertest.RunFaults(t, memberWithGrace(0)) }
+func TestHoldover_KeepsHandlersApart(t *testing.T) {
+	parallelUnlessRealEtcd(t)
+	holdovertest.RunFaults(t, memberWithGrace(0))
+}
 
 func TestHoldover_CostsMembersLittle(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It takes seconds of CPU time.

@@ -22,6 +22,7 @@ import (
 )
 
 func TestHoldover_KeepsCallsApart(t *testing.T) {
+	t.Parallel()
 	holdovertest.RunFaults(t, endlessJob(tenure.NewGroup("job", "parts"), 6))
 }
 

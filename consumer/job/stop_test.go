@@ -110,6 +110,7 @@ func TestRun_PartIsNotDoneAfterTrustEnds(t *testing.T) {
 
 // A part is finished while etcd is unavailable and the lease expires. The part is not repeated.
 func TestRun_PartFinishesDuringOutage(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It waits out an outage of a real etcd.
 	runReal(t, 1, func(t *testing.T, f *fleet) {
 		proxy := faultproxy.New(t, etcdtest.Shared()[0])
 		var calls atomic.Int32

@@ -14,6 +14,8 @@ import (
 )
 
 func TestBilling_SurvivesCrash(t *testing.T) {
+	t.Parallel()
+
 	group := tenure.NewGroup("orders", "billing")
 	orders := consumertest.NewStream[string](group, 4)
 	billed := make(chan string, 10)

@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/storetest"
 	"github.com/tenure-go/tenure/internal/record"
@@ -21,6 +22,10 @@ func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, nodes := range map[string]int{"one etcd node": 1, "three etcd nodes": 3} {
 		t.Run(name, func(t *testing.T) {
+			if nodes > 1 {
+				testkit.SkipUnlessIntegration(t) // The cluster takes seconds to start and to stop.
+			}
+
 			t.Parallel()
 			cluster := etcdtest.StartCluster(t, nodes)
 			newClient := func() *clientv3.Client { return cluster.Client(t) }

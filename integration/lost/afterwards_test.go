@@ -11,6 +11,8 @@ import (
 
 // A paused partition has no owner, so its pause comes back without its checkpoint.
 func TestPause_ThatExpiresAfterLossDoesNotStartOver(t *testing.T) {
+	t.Parallel()
+
 	for name, from := range map[string]consumer.Start{
 		"earliest": consumer.StartAtEarliest, "latest": consumer.StartAtLatest,
 	} {
@@ -31,6 +33,8 @@ func TestPause_ThatExpiresAfterLossDoesNotStartOver(t *testing.T) {
 }
 
 func TestProcessor_LostPartitionsStayPausedAfterSecondLoss(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 		orphans := f.ownedBy("b")
@@ -57,6 +61,8 @@ func TestProcessor_LostPartitionsStayPausedAfterSecondLoss(t *testing.T) {
 
 // The process is the only one that has its positions, and knows that it could not hand them over.
 func TestShutdown_DuringOutageLogsPositions(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 		owned := f.ownedBy("b")
@@ -73,6 +79,8 @@ func TestShutdown_DuringOutageLogsPositions(t *testing.T) {
 
 // One power cut or one "docker compose down" stops both, so the process still trusts its lease when it closes.
 func TestShutdown_AtStartOfOutageLogsPositions(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 		owned := f.ownedBy("b")
@@ -85,6 +93,8 @@ func TestShutdown_AtStartOfOutageLogsPositions(t *testing.T) {
 }
 
 func TestShutdown_WithEtcdLogsNoPositions(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 		f.processes["a"].stop()

@@ -7,6 +7,8 @@ import (
 )
 
 func TestLateOwner_PutsBackAfterCompaction(t *testing.T) {
+	t.Parallel()
+
 	for name, start := range map[string]func(*site) *feed{
 		"consumer":  func(s *site) *feed { return newConsumers(s, consumer.StartAtLatest) },
 		"processor": newProcessors,

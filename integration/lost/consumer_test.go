@@ -13,6 +13,8 @@ import (
 )
 
 func TestConsumer_DoesNotStartOver(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtEarliest)
 
@@ -22,6 +24,8 @@ func TestConsumer_DoesNotStartOver(t *testing.T) {
 }
 
 func TestConsumer_DoesNotSkipToLatest(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 
@@ -33,6 +37,8 @@ func TestConsumer_DoesNotSkipToLatest(t *testing.T) {
 // The members still trust their leases, so a checkpoint may be the first request to meet the empty etcd. Its revision
 // soon passes that of a young one.
 func TestConsumer_SurvivesImmediateReplacementOfYoungEtcd(t *testing.T) {
+	t.Parallel()
+
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			runYoung(t, seed, func(s *site) {
@@ -48,6 +54,8 @@ func TestConsumer_SurvivesImmediateReplacementOfYoungEtcd(t *testing.T) {
 }
 
 func TestConsumer_SurvivesTwoLosses(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 
@@ -60,6 +68,8 @@ func TestConsumer_SurvivesTwoLosses(t *testing.T) {
 }
 
 func TestConsumer_SurvivesLossRightAfterMove(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 
@@ -74,6 +84,8 @@ func TestConsumer_SurvivesLossRightAfterMove(t *testing.T) {
 }
 
 func TestConsumer_PartitionsOfDeadOwnerStayPaused(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtEarliest)
 		orphans := f.ownedBy("b")
@@ -87,6 +99,8 @@ func TestConsumer_PartitionsOfDeadOwnerStayPaused(t *testing.T) {
 }
 
 func TestConsumer_LateOwnerResumesItsPartitions(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 		awaited := f.ownedBy("b")
@@ -103,6 +117,8 @@ func TestConsumer_LateOwnerResumesItsPartitions(t *testing.T) {
 }
 
 func TestConsumer_LateOwnerTakesPausesAsProof(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 
@@ -118,6 +134,8 @@ func TestConsumer_LateOwnerTakesPausesAsProof(t *testing.T) {
 }
 
 func TestNewProcess_LosesNoEventIfFirst(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 
@@ -137,6 +155,8 @@ func TestNewProcess_LosesNoEventIfFirst(t *testing.T) {
 }
 
 func TestNewProcess_DoesNotLiftPauseOfDeadOwner(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 		orphans := f.ownedBy("b")
@@ -166,6 +186,8 @@ func TestNewProcess_DoesNotLiftPauseOfDeadOwner(t *testing.T) {
 }
 
 func TestStraggler_DoesNotStopReplacedFleet(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtEarliest)
 		owned := f.ownedBy("b")
@@ -194,6 +216,8 @@ func TestStraggler_DoesNotStopReplacedFleet(t *testing.T) {
 }
 
 func TestRestore_PausesNothing(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 		backup := f.etcd.Snapshot()
@@ -207,6 +231,8 @@ func TestRestore_PausesNothing(t *testing.T) {
 }
 
 func TestRestore_ResumesWhatLossHasPaused(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newConsumers(s, consumer.StartAtLatest)
 		backup := f.etcd.Snapshot()
@@ -226,6 +252,8 @@ func TestRestore_ResumesWhatLossHasPaused(t *testing.T) {
 }
 
 func TestOutage_DoesNotUndoReset(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newFeed(s, consumer.StartAtEarliest, (*feed).join, "a")
 
@@ -242,6 +270,8 @@ func TestOutage_DoesNotUndoReset(t *testing.T) {
 }
 
 func TestOutage_DoesNotUndoDeletion(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newFeed(s, consumer.StartAtEarliest, (*feed).join, "a")
 

@@ -14,6 +14,8 @@ import (
 )
 
 func TestJob_DoesNotRepeatFinishedParts(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		const parts, partTakes = 12, 20 * time.Second
 

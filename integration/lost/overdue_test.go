@@ -124,6 +124,8 @@ func (s *site) succeed(o overdueOwner) *etcdsim.Link {
 }
 
 func TestOverdueRequest_ThenCloseLogsNoPosition(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		s.succeed(o)
 
@@ -136,6 +138,8 @@ func TestOverdueRequest_ThenCloseLogsNoPosition(t *testing.T) {
 }
 
 func TestOverdueRequest_KnownSuccessorKeepsItsCheckpoint(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		successor := s.succeed(o)
 		stored := s.record("checkpoint/0")
@@ -159,6 +163,8 @@ func TestOverdueRequest_KnownSuccessorKeepsItsCheckpoint(t *testing.T) {
 }
 
 func TestOverdueRequest_KeepsOperatorsResetInOrdinaryOutage(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		// The group has had a loss before.
 		s.put("control/lost", `{"revision":100}`)
@@ -206,6 +212,8 @@ func (s *site) requirePutBack(stored string) {
 }
 
 func TestOverdueRequest_PutsBackInEmptyEtcd(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		stored := s.record("checkpoint/0")
 		s.missLoss(o.link)
@@ -217,6 +225,8 @@ func TestOverdueRequest_PutsBackInEmptyEtcd(t *testing.T) {
 }
 
 func TestOverdueRequest_PutsBackDespiteNewOwner(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		stored := s.record("checkpoint/0")
 		s.missLoss(o.link)
@@ -229,6 +239,8 @@ func TestOverdueRequest_PutsBackDespiteNewOwner(t *testing.T) {
 }
 
 func TestOverdueListing_PutsBackDespiteNewOwner(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		store, link := newOverdueProcessor(s)
 		stored := s.record("checkpoint/0")
@@ -243,6 +255,8 @@ func TestOverdueListing_PutsBackDespiteNewOwner(t *testing.T) {
 }
 
 func TestOverdueRequest_IsForgottenWithNextLease(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		successor := s.succeed(o)
 
@@ -261,6 +275,8 @@ func TestOverdueRequest_IsForgottenWithNextLease(t *testing.T) {
 
 // The owner has started the partition in the wrong place, as the first process on an empty etcd.
 func TestOverdueRequest_OfNewProcessLiftsNoPause(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		s.succeed(o)
 
@@ -275,6 +291,8 @@ func TestOverdueRequest_OfNewProcessLiftsNoPause(t *testing.T) {
 }
 
 func TestOverdueRequest_OfNewProcessLiftsNoPauseAfterCompaction(t *testing.T) {
+	t.Parallel()
+
 	forEachOverdueRequest(t, func(s *site, o overdueOwner) {
 		s.succeed(o)
 		s.etcd.Compact()
@@ -288,6 +306,8 @@ func TestOverdueRequest_OfNewProcessLiftsNoPauseAfterCompaction(t *testing.T) {
 }
 
 func TestConsumer_ThatStopsAfterOrdinaryOutageLogsNoPosition(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		newConsumers(s, consumer.StartAtLatest)
 

@@ -13,6 +13,8 @@ import (
 )
 
 func TestProcessor_DoesNotSkipEvents(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 
@@ -22,6 +24,8 @@ func TestProcessor_DoesNotSkipEvents(t *testing.T) {
 }
 
 func TestProcessor_SurvivesImmediateReplacement(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 
@@ -32,6 +36,8 @@ func TestProcessor_SurvivesImmediateReplacement(t *testing.T) {
 }
 
 func TestProcessor_LateOwnerTakesPausesAsProof(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 
@@ -47,6 +53,8 @@ func TestProcessor_LateOwnerTakesPausesAsProof(t *testing.T) {
 }
 
 func TestProcessor_PartitionsOfDeadOwnerStayPaused(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 		orphans := f.ownedBy("b")
@@ -64,6 +72,8 @@ func TestProcessor_PartitionsOfDeadOwnerStayPaused(t *testing.T) {
 
 // A process that was first on the empty etcd may have stored that checkpoint, in the wrong place.
 func TestProcessor_DoesNotGainPausedPartitionWithCheckpoint(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		first := s.openStore()
 		require.Len(t, s.claim(first, "a", "0"), 1)
@@ -77,6 +87,8 @@ func TestProcessor_DoesNotGainPausedPartitionWithCheckpoint(t *testing.T) {
 }
 
 func TestProcessor_IgnoresPauseOfOperator(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		s.pause("0", time.Time{})
 
@@ -108,6 +120,8 @@ func (s *site) put(name, value string) {
 }
 
 func TestLaterVersion_GroupIsLeftAlone(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newProcessors(s)
 

@@ -13,6 +13,8 @@ import (
 
 // Python's SDK releases a partition as soon as a checkpoint fails, so its gateway does that during an outage.
 func TestRelease_InEmptyEtcdKeepsCheckpoint(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		ctx := s.t.Context()
 		client, _ := s.etcd.Client()

@@ -59,6 +59,8 @@ func (r *requests) during(d time.Duration) (calls, listings int) {
 }
 
 func TestLeave_DoesNotWaitForReadOfPauses(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		// For some minutes, etcd does not respond to the reads with which members remember the pauses.
 		until := time.Now().Add(5 * time.Minute)
@@ -91,6 +93,8 @@ func TestLeave_DoesNotWaitForReadOfPauses(t *testing.T) {
 const jitter = 15
 
 func TestRequests_OfHealthyMembersDoNotRise(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		counted := countRequests(s)
 		f := newTenants(s, 6, always)
@@ -104,6 +108,8 @@ func TestRequests_OfHealthyMembersDoNotRise(t *testing.T) {
 }
 
 func TestRequests_OfHealthyProcessorsDoNotRise(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		counted := countRequests(s)
 		f := newProcessors(s)

@@ -124,6 +124,8 @@ func without(all []string, omitted ...string) []string {
 
 // Both steps take several transactions.
 func TestTenants_HundredsKeepTheirCursors(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 450, always)
 
@@ -133,6 +135,8 @@ func TestTenants_HundredsKeepTheirCursors(t *testing.T) {
 }
 
 func TestTenants_SurviveImmediateReplacement(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 12, always)
 
@@ -143,6 +147,8 @@ func TestTenants_SurviveImmediateReplacement(t *testing.T) {
 }
 
 func TestTenants_WithoutCheckpointsAreNotPaused(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 12, never)
 
@@ -155,6 +161,8 @@ func TestTenants_WithoutCheckpointsAreNotPaused(t *testing.T) {
 }
 
 func TestTenants_OwnersResumeThoseWithoutCheckpoint(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 12, isEven)
 
@@ -164,6 +172,8 @@ func TestTenants_OwnersResumeThoseWithoutCheckpoint(t *testing.T) {
 }
 
 func TestTenants_AddedDuringOutageRun(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 6, always)
 
@@ -176,6 +186,8 @@ func TestTenants_AddedDuringOutageRun(t *testing.T) {
 }
 
 func TestTenants_ThatFirstMemberDoesNotListKeepTheirCursors(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenantsWithLists(s, map[string][]string{"a": ids(3), "b": ids(9), "c": ids(9)}, always)
 		orphans := f.ownedBy("b")
@@ -193,6 +205,8 @@ func TestTenants_ThatFirstMemberDoesNotListKeepTheirCursors(t *testing.T) {
 }
 
 func TestTenants_MemberThatKnowsNoCheckpointDoesNotKeepOthersFromPausing(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		// Member a is cut off before the group has its first checkpoint.
 		isNew := func(id string) bool { return id >= "3" }
@@ -220,6 +234,8 @@ func TestTenants_MemberThatKnowsNoCheckpointDoesNotKeepOthersFromPausing(t *test
 
 // The revisions of the new assignments are lower than those that the members have seen.
 func TestTenants_FollowAssignmentsAfterLoss(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 12, always)
 
@@ -233,6 +249,8 @@ func TestTenants_FollowAssignmentsAfterLoss(t *testing.T) {
 }
 
 func TestPause_ComesBackAsItWas(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 6, always)
 		pause := f.pause("3", time.Time{})
@@ -245,6 +263,8 @@ func TestPause_ComesBackAsItWas(t *testing.T) {
 }
 
 func TestPause_ComesBackIfPlannerDiesWithEtcd(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 6, always)
 		pause := f.pause("3", time.Time{})
@@ -265,6 +285,8 @@ func TestPause_ComesBackIfPlannerDiesWithEtcd(t *testing.T) {
 }
 
 func TestPause_ComesBackInGroupWithoutCheckpoints(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 6, never)
 		pause := f.pause("3", time.Time{})
@@ -277,6 +299,8 @@ func TestPause_ComesBackInGroupWithoutCheckpoints(t *testing.T) {
 }
 
 func TestPause_StillExpiresAfterLoss(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 6, never)
 		const length = 2 * time.Minute
@@ -295,6 +319,8 @@ func TestPause_StillExpiresAfterLoss(t *testing.T) {
 
 // A paused tenant has no owner, so no process remembers its cursor. The end of the pause must not start it over.
 func TestPause_ExpiredDuringOutageLeavesPauseOfLoss(t *testing.T) {
+	t.Parallel()
+
 	run(t, func(s *site) {
 		f := newTenants(s, 6, always)
 		f.pause("3", time.Now().Add(settle+outage/2))

@@ -12,6 +12,7 @@ import (
 )
 
 func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 1)
 	dir := folderWith(t, map[string]string{"a": "one\ntw", "empty": ""})

@@ -169,6 +169,7 @@ func TestConsume_RejectsGroupOfOtherProgram(t *testing.T) {
 }
 
 func TestConsume_RejectsGroupOfStoppedProgram(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 1)
 	consume := "consume --group orders/billing --exit-at-end --source files:" +

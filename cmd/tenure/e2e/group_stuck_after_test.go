@@ -6,9 +6,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 func TestGroupStuckAfter_SetsAndRemovesLimit(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	s := see(t)
 	const group = "/tenure/v1/local/orders/nightly/"

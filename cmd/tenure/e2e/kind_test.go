@@ -7,9 +7,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 func TestRunJob_IsRefusedInGroupOfStream(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 2)
 	stream := f.run("--", "sh", "-c", beater)

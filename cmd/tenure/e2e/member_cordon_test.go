@@ -4,9 +4,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 func TestMemberDrain_FailsUntilOthersOwnPartitions(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 2)
 
@@ -93,6 +96,7 @@ func TestMemberDrain_IgnoresPausedPartitionOfAbsentMember(t *testing.T) {
 }
 
 func TestMemberCordon_LetsNewMemberStartIdle(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 6)
 	f.run("--owner-id", "blue", "--", "sh", "-c", beater)
@@ -115,6 +119,7 @@ func TestMemberCordon_LetsNewMemberStartIdle(t *testing.T) {
 }
 
 func TestMemberDrain_ExplainsOnlyLongWait(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 
 	// The only member is drained, so its partition cannot move.

@@ -41,7 +41,7 @@ const (
 
 func see(t *testing.T, options ...etcdtest.Option) *seen {
 	t.Helper()
-	etcd := etcdtest.Start(t, append([]etcdtest.Option{etcdtest.Defaults}, options...)...)
+	etcd := etcdtest.Start(t, options...)
 	s := &seen{t: t, client: etcd.Client(t), endpoints: strings.Join(etcd.Endpoints(), ",")}
 	granted, err := s.client.Grant(t.Context(), 600)
 	require.NoError(t, err)

@@ -7,11 +7,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/testkit"
 )
 
 // If a worker does not exit, the drain times out and the command reports that. --force still moves the partition, and
 // the next owner resumes from the last checkpoint.
 func TestPartitionRelease_ForceMovesStuckPartition(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 1)
 
@@ -51,6 +54,7 @@ func TestPartitionRelease_ForceMovesStuckPartition(t *testing.T) {
 }
 
 func TestPartitionReleaseAndPin_SucceedWhenPartIsDone(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 1)
 

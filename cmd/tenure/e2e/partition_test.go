@@ -13,6 +13,7 @@ import (
 
 // Partitions that a stream no longer has can be removed when they have no owner.
 func TestPartitionRemove_RequiresUnownedPartitions(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	s := see(t)
 	s.put(billingKeys+"member/pod-2", `{"owner_id":"pod-2","lacks":["0","4"]}`)

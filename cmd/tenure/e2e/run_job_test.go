@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
@@ -86,6 +87,7 @@ func TestRunJob_SucceedsIfFinishedDuringDrain(t *testing.T) {
 
 // A worker that the drain timeout has signaled is not done, even if it exits with status 0.
 func TestRunJob_RepeatsPartAfterDrainTimeout(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 1)
 	first := f.runJob("trap 'exit 0' TERM"+payment, "--drain-timeout", "1s")
@@ -127,6 +129,7 @@ func TestRunJob_InterruptibleResumesFromCheckpoint(t *testing.T) {
 // Without KillMode=mixed, systemd sends SIGTERM to the command, its guard and its workers. Each part is still paid
 // once.
 func TestRunJob_SIGTERMToAllProcesses(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	const done = "\n" + `echo '{"done":true}' >&3`
 	for name, test := range map[string]struct {
@@ -183,6 +186,7 @@ fi`
 
 // If a brief error freed the slot, one process would take parts that others could run.
 func TestRunJob_BriefErrorKeepsSlot(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 2)
 
@@ -194,6 +198,7 @@ func TestRunJob_BriefErrorKeepsSlot(t *testing.T) {
 
 // Three hosts have the same crontab.
 func TestRunJob_RetriesFailedPartsOnlyWithFlag(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 1)
 	f.proceed()
@@ -208,6 +213,7 @@ func TestRunJob_RetriesFailedPartsOnlyWithFlag(t *testing.T) {
 }
 
 func TestRunJob_RefusesOtherNumberOfPartitions(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 2)
 	f.proceed()

@@ -122,6 +122,7 @@ func TestRun_SecondSignalKillsWorkers(t *testing.T) {
 // The way in which a worker ends affects only its own part of a job. One that fails restarts, one that finishes does
 // not, and one that ignores SIGTERM is killed.
 func TestRun_WorkerExits(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 
 	const workers = `
@@ -185,6 +186,7 @@ func TestRunJob_RequiresOnExitFinish(t *testing.T) {
 
 // If a part of a job fails permanently, the others are still done. The next run tries only the failed part.
 func TestRunJob_RerunRetriesOnlyFailedPart(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 
 	// Part 1 fails in both of its attempts.

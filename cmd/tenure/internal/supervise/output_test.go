@@ -90,6 +90,7 @@ func (w blockedWriter) Write(line []byte) (int, error) {
 
 // Workers can log while standard error is not being read. Once it is read again, it reports how many lines are missing.
 func TestOutput_DropsLinesWhileStderrIsBlocked(t *testing.T) {
+	t.Parallel()
 	errs := blockedWriter{newTranscript(), make(chan struct{})}
 	o := NewPrefixedOutput(io.Discard, errs, []string{"0"}, false, func(err error) { panic(err) })
 	opened, err := o.open("0", newLastLines(), zap.NewNop())
@@ -125,6 +126,7 @@ func TestOutput_AfterWriteError(t *testing.T) {
 
 // Close does not wait for a process that keeps its output open.
 func TestOutput_CloseDoesNotWaitForOpenPipe(t *testing.T) {
+	t.Parallel()
 	o := NewPrefixedOutput(io.Discard, io.Discard, nil, false, nil)
 	opened, err := o.open("0", newLastLines(), zap.NewNop())
 	require.NoError(t, err)
