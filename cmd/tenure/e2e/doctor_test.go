@@ -74,7 +74,7 @@ func TestDoctor_HealthyFleet(t *testing.T) {
 func TestDoctor_ReportsGroupProblems(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It waits out real timeouts.
 	t.Parallel()
-	s := see(t)
+	s := see(t, etcdtest.Defaults)
 	s.put("/tenure/v1/local/Orders/billing/checkpoint/0", `{"sequence_number":1}`)
 	const other = "/tenure/v1/local/stock/billing/"
 	s.put(other+"member/a", `{"owner_id":"a","instance":"1"}`)
