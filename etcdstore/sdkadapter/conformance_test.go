@@ -22,11 +22,12 @@ func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, nodes := range map[string]int{"one etcd node": 1, "three etcd nodes": 3} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
 			if nodes > 1 {
 				testkit.SkipUnlessIntegration(t) // The cluster takes seconds to start and to stop.
 			}
 
-			t.Parallel()
 			cluster := etcdtest.StartCluster(t, nodes)
 			newClient := func() *clientv3.Client { return cluster.Client(t) }
 

@@ -17,6 +17,8 @@ func TestPause_ThatExpiresAfterLossDoesNotStartOver(t *testing.T) {
 		"earliest": consumer.StartAtEarliest, "latest": consumer.StartAtLatest,
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
 			run(t, func(s *site) {
 				const length = 2 * time.Minute
 

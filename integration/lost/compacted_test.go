@@ -14,6 +14,8 @@ func TestLateOwner_PutsBackAfterCompaction(t *testing.T) {
 		"processor": newProcessors,
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
 			run(t, func(s *site) {
 				f := start(s)
 				f.cut("b")

@@ -41,6 +41,8 @@ func TestConsumer_SurvivesImmediateReplacementOfYoungEtcd(t *testing.T) {
 
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
+
 			runYoung(t, seed, func(s *site) {
 				f := newConsumers(s, consumer.StartAtLatest)
 				elapse(time.Duration(seed) * 900 * time.Millisecond)

@@ -56,6 +56,8 @@ func forEachOverdueRequest(t *testing.T, test func(*site, overdueOwner)) {
 		"last checkpoint": func(ctx context.Context, c *etcdstore.Claim) error { return c.Release(ctx, tenure.At(21)) },
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
 			run(t, func(s *site) {
 				ctx := s.t.Context()
 				client, link := s.etcd.Client(withSlowGrants)
@@ -73,6 +75,8 @@ func forEachOverdueRequest(t *testing.T, test func(*site, overdueOwner)) {
 	}
 
 	t.Run("Processor", func(t *testing.T) {
+		t.Parallel()
+
 		run(t, func(s *site) {
 			store, link := newOverdueProcessor(s)
 			c := tenure.Checkpoint{Group: s.group, PartitionID: "0", Position: tenure.At(21)}
