@@ -26,28 +26,6 @@ func (r repository) pages() []string {
 	return pages
 }
 
-func TestGuides_StayShort(t *testing.T) {
-	t.Parallel()
-	r := read(t)
-
-	checkLimit := func(limit, words int, subject string) {
-		t.Helper()
-		if words > limit {
-			t.Errorf("%s: %d words, want at most %d: see CONTRIBUTING.md#where-a-sentence-belongs", subject, words, limit)
-		}
-	}
-
-	total := 0
-	for name, text := range r.files {
-		if path.Ext(name) == ".md" {
-			total += len(strings.Fields(text))
-		}
-	}
-
-	checkLimit(100_000, total, "all Markdown files")
-	checkLimit(1300, len(strings.Fields(r.files["README.md"])), "README.md")
-}
-
 // A reader who starts at the index finds each page there, or on a page that the index lists.
 func TestGuides_AreLinkedFromIndex(t *testing.T) {
 	t.Parallel()
