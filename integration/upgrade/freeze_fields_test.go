@@ -38,6 +38,9 @@ func requireEachField(t *testing.T, dumped records) {
 	}
 
 	for name, fields := range recordTypes(t) {
+		// Records of format 1 do not state their format. The baseline only reads this field, to reject later formats.
+		fields = slices.DeleteFunc(fields, func(field string) bool { return field == "format" })
+
 		for _, field := range fields {
 			require.True(t, hasExample(field), "no record has %s.%s: add it to testdata/encoders", name, field)
 		}

@@ -24,7 +24,8 @@ func freezeGateway(c *cluster) {
 	f.replaceFile("key", key)
 	address := etcdtest.FreeAddress(t)
 
-	serve := testkit.Command(earlier.command(t), "serve", "--blob-listen", address, "--account-key-file", f.path("key"))
+	serve := testkit.Command(earlier.command(t), "serve", "--start", "earliest",
+		"--blob-listen", address, "--account-key-file", f.path("key"))
 	serve.Env = c.environment()
 	serve.Stderr = t.Output()
 
@@ -54,4 +55,8 @@ func freezeGateway(c *cluster) {
 	upload("checkpoint/0", map[string]*string{"sequencenumber": new("41"), "offset": new("4100")})
 	upload("checkpoint/1", map[string]*string{"sequencenumber": new("7"), "offset": new("700")})
 	f.awaitRecords("control/container", 1)
+
+	// It only claims partition 2, which keeps the first checkpoint that the gateway stores.
+	upload("ownership/2", map[string]*string{"ownerid": new("processor-1")})
+	f.awaitRecords("checkpoint/", 3)
 }

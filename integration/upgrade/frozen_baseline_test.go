@@ -3,7 +3,6 @@
 package upgrade
 
 import (
-	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -25,13 +24,6 @@ func TestFrozen_KeepsSetsOfBaseline(t *testing.T) {
 
 	folder := filepath.Join(baseline.Source(t), "integration", "upgrade", frozenFolder)
 	sets, err := os.ReadDir(folder)
-
-	// The first baseline is older than the first set.
-	if baseline.Commit(t) == "fc765f8c" {
-		require.ErrorIs(t, err, fs.ErrNotExist)
-		return
-	}
-
 	require.NoError(t, err)
 	require.NotEmpty(t, sets)
 

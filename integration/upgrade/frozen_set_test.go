@@ -20,6 +20,7 @@ import (
 // remove a line: users have such data. If a test fails with a set, fix the code.
 var frozenDigests = map[string]string{
 	"fc765f8c": "b82bb04ec63af1185c94685fc21f3525b8ac66abc8de2d696f56feb1f8ad7656",
+	"ef52f643": "bb781b1608fd43b443d4b5c0642e1888ab745e53187edde5585db628bd37051e",
 }
 
 const frozenFolder = "testdata/frozen"

@@ -134,9 +134,13 @@ func (r *reading) encodeControl(c *groups.Controls, name string, kv *mvccpb.KeyV
 		return encodeEntry(r.t, c.Excluded[unescape(r.t, partition)], unescape(r.t, member))
 	case "kind":
 		return record.Encode(object{"kind": c.Kind})
+	case "lost":
+		return record.Encode(c.Loss)
 	case "partitions":
 		ids := c.Partitions
 		return record.Encode(object{"partitions": ids, "digest": groups.DigestPartitions(ids), "partial": ids == nil})
+	case "program":
+		return reencode[record.Program](r.t, kv)
 	case "stuck-after":
 		return groups.EncodeStuckAfter(c.StuckAfter)
 	default:

@@ -4,7 +4,6 @@ package surface_test
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"testing"
 
@@ -38,14 +37,7 @@ func probe(t *testing.T, tr tree) (result probed) {
 	t.Helper()
 
 	source := currentTree(t).read(t, "integration/upgrade/surface/testdata/probe.go")
-	added := map[string]string{"cmd/tenure/surface_probe.go": source}
-
-	// The probe calls rootCommand, which only a tree without package rootcmd declares itself.
-	if _, err := os.Stat(filepath.Join(tr.root, "cmd/tenure/internal/cli/rootcmd")); err == nil {
-		added["cmd/tenure/surface_root.go"] = currentTree(t).read(t, "integration/upgrade/surface/testdata/root.go")
-	}
-
-	overlay := tr.overlay(t, added)
+	overlay := tr.overlay(t, map[string]string{"cmd/tenure/surface_probe.go": source})
 
 	_, err := build.InBin(filepath.Join("surface", tr.name), func(_, binary string) error {
 		compile := testkit.Command("go", "build", "-C", tr.root, "-buildvcs=false", "-ldflags=-s", "-overlay", overlay,

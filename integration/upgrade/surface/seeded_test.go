@@ -58,7 +58,7 @@ func TestSeeded_BreaksFlags(t *testing.T) {
 	tr := seededTree(t, "flags")
 
 	const commands = "cmd/tenure/internal/cli/consumercmd/"
-	const root = "cmd/tenure/" // The seeded tree is the baseline's.
+	const root = "cmd/tenure/internal/cli/rootcmd/"
 
 	// A flag is renamed in all commands that have it, and another in only one.
 	tr.replace(t, commands+"memberflags.go", `"grace", 0`, `"grace-period", 0`)

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cli"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cli/rootcmd"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 
@@ -44,7 +45,7 @@ func init() {
 
 	// Some variables are read while the flags are defined.
 	newRoot := func() *cobra.Command {
-		root := rootCommand(&cli.App{Stdout: io.Discard, Stderr: io.Discard, Lookup: lookup, Log: zap.NewNop()})
+		root := rootcmd.New(&cli.App{Stdout: io.Discard, Stderr: io.Discard, Lookup: lookup, Log: zap.NewNop()})
 		root.InitDefaultHelpCmd()
 		root.InitDefaultCompletionCmd()
 		root.InitDefaultVersionFlag()

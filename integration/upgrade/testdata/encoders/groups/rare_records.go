@@ -48,6 +48,7 @@ func (s *Store) RareRecords(first, second clientv3.LeaseID) []clientv3.Op {
 	w.putCheckpoint()
 	w.putAssignments()
 	w.putControls(first)
+	w.putLoss()
 
 	w.group = rareJob
 	w.putJob()
@@ -60,7 +61,7 @@ func (s *Store) RareRecords(first, second clientv3.LeaseID) []clientv3.Op {
 	// A stream without generations has a shorter key.
 	return append(w.puts, s.PutSkipped(SkippedEvent{
 		Group: rareStream, PartitionID: "a/b", SequenceNumber: 1 << 60, Offset: "8589934592",
-		Error: "not JSON", OwnerID: "pod/1", Time: rareTime,
+		Error: "not JSON", Saved: true, OwnerID: "pod/1", Time: rareTime,
 	}))
 }
 
@@ -130,7 +131,7 @@ func (w *rareWriter) putCheckpoint() {
 		State: tenure.CheckpointState{
 			Finished: true, Ahead: "41,3,1,958,2,40", Retries: record.EncodeRetries(retries), Skips: 2, Blocked: true,
 			Ledger: summary.Encode(), Forget: ledger.Forget{ID: "X7Q", Truncated: 812, Reapply: 41}.Encode(),
-			Reset: true, Arrivals: new(int64(600)),
+			Reset: true, Arrivals: new(int64(600)), SkipLimit: 5,
 		},
 	}, "KZ3F-3"))
 }
@@ -165,7 +166,7 @@ func (w *rareWriter) putControls(lease clientv3.LeaseID) {
 	w.putControl(EncodeStuckAfter(NeverStuck), ControlStuckAfter)
 
 	full := Control{
-		OwnerID: "pod-2", Reason: "for a test", Failed: true, Survived: "812", Error: "no database",
+		OwnerID: "pod-2", Reason: "for a test", Failed: true, Lost: true, Survived: "812", Error: "no database",
 		SetBy: "operator@laptop", SetAt: rareTime, ExpiresAt: rareTime.Add(time.Hour),
 	}
 	w.put(record.KindControl, record.ControlName(string(Pin), "1"), lease, record.Encode(full))
@@ -180,11 +181,17 @@ func (w *rareWriter) putControls(lease clientv3.LeaseID) {
 	w.put(record.KindControl, record.ControlName(string(controlConsumer), "sdk-1"), lease, []byte("{}"))
 }
 
+func (w *rareWriter) putLoss() {
+	w.putControl(record.Encode(record.Loss{Revision: 48211, Provisional: true, NoticedAt: rareTime}), record.ControlLost)
+	w.putControl([]byte(record.EncodeLossPause()), string(Pause), "3")
+}
+
 func (w *rareWriter) putJob() {
 	w.putControl([]byte(encodeKind(Job)), controlKind)
 	w.putControl(EncodePartitions([]string{"crashing", "failed"}), controlPartitions)
 
-	for _, part := range []string{"crashing", "failed"} {
+	// The last part is not in the list, so the export marks it as removed.
+	for _, part := range []string{"crashing", "failed", "removed"} {
 		w.put(record.KindCheckpoint, part, clientv3.NoLease, record.EncodeCheckpoint(tenure.Checkpoint{
 			Position: tenure.AtOffset(`{"step":1}`), OwnerID: "pod-1", LastModifiedTime: rareTime,
 		}, "KZ3F-"+part))
