@@ -2,7 +2,6 @@ package eventhubs
 
 import (
 	"errors"
-	"strings"
 
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
@@ -31,26 +30,3 @@ var (
 	errRecreated = errors.New("the event hub was deleted and recreated")
 	errSilent    = errors.New("the link is open but delivers no events, although the event hub has more")
 )
-
-// AMQP error conditions that the SDK does not distinguish from a lost connection. Its error type has no Unwrap method
-// (azeventhubs 2.0.2), so they can only be found in the text.
-const (
-	conditionBusy      = "com.microsoft:server-busy"
-	conditionLimit     = "amqp:resource-limit-exceeded"
-	conditionGeoOffset = "com.microsoft:georeplication:invalid-offset"
-)
-
-// remedy returns what to do about a link that keeps failing, or "" if reopening it is enough.
-func remedy(err error) string {
-	switch text := err.Error(); {
-	case strings.Contains(text, conditionBusy):
-		return "Event Hubs throttles this namespace: add throughput units, or wait"
-	case strings.Contains(text, conditionLimit):
-		return "the consumer group has the maximum number of readers: use other consumer groups for other programs"
-	}
-
-	return ""
-}
-
-// isForeignOffset reports whether the offset is from before geo-replication was enabled for the namespace.
-func isForeignOffset(err error) bool { return strings.Contains(err.Error(), conditionGeoOffset) }

@@ -26,7 +26,7 @@ func (r *reader) mayHaveFailedOver() bool {
 // checkFailover returns an error that pauses the partition if a link that has started after an offset begins with a
 // sequence number that was already read.
 func (r *reader) checkFailover(events []*azeventhubs.ReceivedEventData) error {
-	areFirst := len(events) > 0 && !r.link.filter.hasPassed()
+	areFirst := len(events) > 0 && !r.link.filter.HasPassed()
 	if !areFirst || !isReplicated(r.last) {
 		return nil
 	}

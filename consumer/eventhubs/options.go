@@ -2,12 +2,12 @@ package eventhubs
 
 import (
 	"cmp"
-	"strconv"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hublink"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -56,18 +56,7 @@ type Options struct {
 func (o Options) withDefaults(client *hubclient.Client) (Options, error) {
 	problems := new(validate.Problems)
 	problems.At("Options").Check(o.SilenceLimit >= 0, "SilenceLimit", o.SilenceLimit, "0 or more")
-
-	// The SDK validates a start position when it creates a partition client, which does not connect.
-	check := func(field string, start azeventhubs.StartPosition) {
-		if _, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{StartPosition: start}); err != nil {
-			problems.At("Options.StartPositions").Add(field, describe(start), "one position: "+err.Error())
-		}
-	}
-
-	check("Default", o.StartPositions.Default)
-	for id, start := range o.StartPositions.PerPartition {
-		check("PerPartition["+strconv.Quote(id)+"]", start)
-	}
+	hublink.CheckStarts(client.SDK(), o.StartPositions, "Options.StartPositions", problems)
 
 	o.SilenceLimit = cmp.Or(o.SilenceLimit, defaultSilenceLimit)
 	return o, problems.Err()

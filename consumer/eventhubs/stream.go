@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hublink"
 )
 
 // closeTimeout limits the closing of a link or a connection.
@@ -153,9 +154,9 @@ func (s *Stream) Open(
 
 func (s *Stream) lag(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 	// A partition that starts at a time in the future has no checkpoint, and none of its events is due.
-	if start := configuredStart(s.options.StartPositions, partition); after.IsZero() && start.EnqueuedTime != nil {
+	if start := hublink.ConfiguredStart(s.options.StartPositions, partition); after.IsZero() && start.EnqueuedTime != nil {
 		properties, err := s.client.PartitionProperties(ctx, partition, time.Now())
-		if err != nil || isAfterLastEvent(start, properties) {
+		if err != nil || hublink.IsAfterLastEvent(start, properties) {
 			return 0, err
 		}
 	}
@@ -165,10 +166,10 @@ func (s *Stream) lag(ctx context.Context, partition string, after tenure.Positio
 
 // start leaves a time or an offset in [Options].StartPositions to Open, because only Event Hubs can resolve it.
 func (s *Stream) start(partition string) consumer.Start {
-	switch start := configuredStart(s.options.StartPositions, partition); {
-	case isLatest(start):
+	switch start := hublink.ConfiguredStart(s.options.StartPositions, partition); {
+	case hublink.IsLatest(start):
 		return consumer.StartAtLatest
-	case isSet(start.Earliest):
+	case hublink.IsEarliest(start):
 		return consumer.StartAtEarliest
 	case start.EnqueuedTime != nil && start.EnqueuedTime.After(time.Now()):
 		return consumer.StartInFuture

@@ -68,6 +68,18 @@ func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, op
 	return ErrRenewed
 }
 
+// LinkFailed is [Client.Renew] for the error of a link.
+func (c *Client) LinkFailed(ctx context.Context, used *azeventhubs.ConsumerClient, err error) error {
+	return c.Renew(ctx, used, c.readOperation(), err)
+}
+
+// LinkAccepted ends the rejections that LinkFailed has recorded.
+func (c *Client) LinkAccepted() { c.AuthFailures.Accepted(c.readOperation()) }
+
+func (c *Client) readOperation() string {
+	return "reading event hub " + c.group.Namespace + "/" + c.group.Stream
+}
+
 // explainIfReplaced adds a remedy to err if the hub is gone, and the file now names another one. That happens after the
 // failover of an IoT Hub. Waiting cannot help then, so the failure counts as a rejection.
 func (c *Client) explainIfReplaced(operation string, err error) error {

@@ -1,4 +1,4 @@
-package eventhubs
+package hublink
 
 import (
 	"testing"
@@ -16,12 +16,12 @@ func TestFilter_DropsOnlyOldEvents(t *testing.T) {
 	}
 
 	// The SDK reattaches between two calls for one page.
-	var f filter
-	kept, old := f.apply([]*azeventhubs.ReceivedEventData{event(5, 50), event(4, 40), event(5, 50), event(6, 50)})
+	var f Filter
+	kept, old := f.Apply([]*azeventhubs.ReceivedEventData{event(5, 50), event(4, 40), event(5, 50), event(6, 50)})
 	require.Equal(t, []*azeventhubs.ReceivedEventData{event(5, 50), event(6, 50)}, kept)
 	require.Equal(t, 2, old)
 
 	// After a forced failover, a new event has an old number.
-	kept, _ = f.apply([]*azeventhubs.ReceivedEventData{event(3, 900)})
+	kept, _ = f.Apply([]*azeventhubs.ReceivedEventData{event(3, 900)})
 	require.Len(t, kept, 1)
 }

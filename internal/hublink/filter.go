@@ -1,4 +1,4 @@
-package eventhubs
+package hublink
 
 import (
 	"time"
@@ -6,17 +6,17 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 )
 
-// filter removes the events that Event Hubs sends on a link although they precede the requested position.
-type filter struct {
-	start azeventhubs.StartPosition
+// Filter removes the events that Event Hubs sends on a link although they precede the requested position.
+type Filter struct {
+	Start azeventhubs.StartPosition // of the link
 
 	// The last event that has passed. The time is zero before the first.
 	lastNumber int64
 	lastTime   time.Time
 }
 
-// apply returns the requested events, in the same array, and how many it has removed because of their number.
-func (f *filter) apply(events []*azeventhubs.ReceivedEventData) (kept []*azeventhubs.ReceivedEventData, old int) {
+// Apply returns the requested events, in the same array, and how many it has removed because of their number.
+func (f *Filter) Apply(events []*azeventhubs.ReceivedEventData) (kept []*azeventhubs.ReceivedEventData, old int) {
 	kept = events[:0]
 
 	for _, event := range events {
@@ -36,17 +36,17 @@ func (f *filter) apply(events []*azeventhubs.ReceivedEventData) (kept []*azevent
 	return kept, old
 }
 
-// hasPassed reports whether the link has delivered a requested event.
-func (f *filter) hasPassed() bool { return !f.lastTime.IsZero() }
+// HasPassed reports whether the link has delivered a requested event.
+func (f *Filter) HasPassed() bool { return !f.lastTime.IsZero() }
 
 // isOld reports whether the event precedes the sequence number at which the link was attached.
 //
 // All events of a quiet partition but the last one expire. Its idle link is detached, and the SDK reattaches it after
 // that event's number. Event Hubs may then begin with expired events that it has not yet deleted. The consumer would
 // see the numbers go back, and pause the partition.
-func (f *filter) isOld(event *azeventhubs.ReceivedEventData) bool {
-	if !f.hasPassed() {
-		return f.start.SequenceNumber != nil && event.SequenceNumber <= *f.start.SequenceNumber
+func (f *Filter) isOld(event *azeventhubs.ReceivedEventData) bool {
+	if !f.HasPassed() {
+		return f.Start.SequenceNumber != nil && event.SequenceNumber <= *f.Start.SequenceNumber
 	}
 
 	// After a forced failover, a new event may have an old number. That must pause the partition, and not get lost.
@@ -57,7 +57,7 @@ func (f *filter) isOld(event *azeventhubs.ReceivedEventData) bool {
 
 // isEarly reports whether the event precedes the link's start time. A hub may start a link at its end if that time is
 // still to come, and then send the events that arrive until then.
-func (f *filter) isEarly(event *azeventhubs.ReceivedEventData) bool {
-	at := f.start.EnqueuedTime
-	return at != nil && !f.hasPassed() && event.EnqueuedTime.Before(at.Truncate(time.Millisecond))
+func (f *Filter) isEarly(event *azeventhubs.ReceivedEventData) bool {
+	at := f.Start.EnqueuedTime
+	return at != nil && !f.HasPassed() && event.EnqueuedTime.Before(at.Truncate(time.Millisecond))
 }
