@@ -142,7 +142,7 @@ func (d *delivery[T]) current() driver.Progress {
 	at, list := d.schedule.Checkpoint()
 	if d.window.size() > 0 {
 		at = d.window.before
-		list = listAfter(at, d.window.ahead)
+		list = driver.ListAfter(at, d.window.ahead)
 	}
 
 	state := tenure.CheckpointState{

@@ -96,10 +96,10 @@ func (o *ownership[T]) listSkipsAfter(snapshot tenure.Position, stored driver.Pr
 		return "", err
 	}
 
-	covered := append([]seqset.Range{{From: -1, To: stored.SequenceNumber()}}, handledAhead(stored)...)
+	covered := append([]seqset.Range{{From: -1, To: stored.SequenceNumber()}}, stored.HandledAhead()...)
 	uncovered := seqset.Subtract(skipped, covered)
 
-	return listAfter(snapshot, seqset.Subtract(skipped, uncovered)), nil
+	return driver.ListAfter(snapshot, seqset.Subtract(skipped, uncovered)), nil
 }
 
 // skippedAmong returns the records of those events that were skipped before.

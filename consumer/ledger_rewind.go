@@ -230,7 +230,7 @@ func (d *delivery[T]) rewind(repeated []seqset.Range, lastApplied int64) driver.
 	// The first range begins at -1 or before, so it survives even if event 0 is lost. Its end is the new position, and
 	// the other ranges are the new list.
 	upToPosition := seqset.Range{From: min(position, -1), To: position}
-	rest := seqset.Subtract(append([]seqset.Range{upToPosition}, handledAhead(d.start)...), repeated)
+	rest := seqset.Subtract(append([]seqset.Range{upToPosition}, d.start.HandledAhead()...), repeated)
 
 	// The old offset is valid only for the old position.
 	from := d.start

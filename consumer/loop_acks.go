@@ -66,7 +66,7 @@ func (d *delivery[T]) handOut(limit int) []Received[T] {
 		at := d.current()
 		w.before = at.Position
 		w.last = at.Position
-		w.ahead = handledAhead(at)
+		w.ahead = at.HandledAhead()
 
 		// However long the first event has waited for Receive, its acknowledgement gets the whole time.
 		w.waitingSince = time.Time{}

@@ -78,7 +78,7 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 
 	// A list counts from its position, which may have moved. An operator can skip an event right after a reset.
 	if at.SequenceNumber() != stored.SequenceNumber() {
-		from.progress.State.Ahead = listAfter(at, handledAhead(stored))
+		from.progress.State.Ahead = driver.ListAfter(at, stored.HandledAhead())
 	}
 
 	// These describe events of the old generation, whose numbers now belong to others.
@@ -96,7 +96,7 @@ func (o *ownership[T]) chooseOrigin(stored driver.Progress) (origin, error) {
 // highestNumber returns the highest sequence number that a checkpoint knows of. A failing event counts too: if it is
 // lost, the next one with its number must inherit neither its attempts nor its delay.
 func highestNumber(checkpoint driver.Progress) int64 {
-	highest := max(checkpoint.SequenceNumber(), seqset.Last(handledAhead(checkpoint)))
+	highest := max(checkpoint.SequenceNumber(), seqset.Last(checkpoint.HandledAhead()))
 	if failed, _ := record.DecodeRetries(checkpoint.State.Retries); len(failed) > 0 {
 		return max(highest, failed[len(failed)-1].SequenceNumber)
 	}
