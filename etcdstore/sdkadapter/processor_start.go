@@ -2,89 +2,117 @@ package sdkadapter
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"maps"
-	"sync"
+	"slices"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hublink"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/sdkstart"
+	"github.com/tenure-go/tenure/internal/shell"
 )
 
-// startingStore is an adapter that starts a new group before the Processor's first round. NewProcessor cannot do that,
-// because the SDK's client does not reveal its consumer group.
-type startingStore struct {
-	*Adapter
+// starts are the program's start positions.
+type starts struct{ given azeventhubs.StartPositions }
 
-	records *groups.Store
-	hub     sdkstart.Hub
-	starts  azeventhubs.StartPositions // as the program has given them
-
-	creating sync.Once
-	latest   *sdkstart.Latest
-}
-
-func newStartingStore(
-	adapter *Adapter, records *groups.Store, hub sdkstart.Hub, starts azeventhubs.StartPositions,
-) *startingStore {
-	starts.PerPartition = maps.Clone(starts.PerPartition)
-	return &startingStore{Adapter: adapter, records: records, hub: hub, starts: starts}
-}
-
-// ListOwnership is the first call of each round.
-func (s *startingStore) ListOwnership(
-	ctx context.Context, namespace, hub, consumerGroup string, options *azeventhubs.ListOwnershipOptions,
-) ([]azeventhubs.Ownership, error) {
-	s.creating.Do(func() {
-		group := record.FoldGroup(tenure.Group{Namespace: namespace, Stream: hub, Name: consumerGroup})
-		s.latest = sdkstart.NewLatest(s.records, group, s.hub, s.startsAtLatest)
-	})
-
-	if err := s.latest.Start(ctx); err != nil {
-		return nil, fmt.Errorf("store the start of a new consumer group: %w", err)
-	}
-
-	return s.Adapter.ListOwnership(ctx, namespace, hub, consumerGroup, options)
-}
-
-func (s *startingStore) startsAtLatest(partitionID string) bool {
-	if start, found := s.starts.PerPartition[partitionID]; found {
-		return isLatest(start)
-	}
-
-	return isLatest(s.starts.Default)
-}
-
-// withoutLatest returns the positions with the first event in place of the latest. Once the group has started, they
-// apply only to partitions that it did not start with.
-func withoutLatest(starts azeventhubs.StartPositions) azeventhubs.StartPositions {
-	replace := func(start azeventhubs.StartPosition) azeventhubs.StartPosition {
-		if isLatest(start) {
-			return azeventhubs.StartPosition{Earliest: new(true)}
+// newStarts copies the positions. The offset "@latest" is another way to write Latest.
+func newStarts(given azeventhubs.StartPositions) starts {
+	plain := func(start azeventhubs.StartPosition) azeventhubs.StartPosition {
+		if start.Offset != nil && *start.Offset == "@latest" {
+			return azeventhubs.StartPosition{Latest: new(true)}
 		}
 
 		return start
 	}
 
-	replaced := azeventhubs.StartPositions{
-		Default:      replace(starts.Default),
+	copied := azeventhubs.StartPositions{
+		Default:      plain(given.Default),
 		PerPartition: make(map[string]azeventhubs.StartPosition),
 	}
 
-	for id, start := range starts.PerPartition {
-		replaced.PerPartition[id] = replace(start)
+	for id, start := range given.PerPartition {
+		copied.PerPartition[id] = plain(start)
 	}
 
-	return replaced
+	return starts{given: copied}
 }
 
-// isLatest reports whether a position means the latest event, as it does if it is empty.
-func isLatest(start azeventhubs.StartPosition) bool {
-	isEarliest := start.Earliest != nil && *start.Earliest
-	hasOffset := start.Offset != nil && *start.Offset != "@latest"
+func (s starts) isLatest(id string) bool {
+	return hublink.IsLatest(hublink.ConfiguredStart(s.given, id))
+}
+func (s starts) isUnstated(id string) bool { return !hublink.IsStated(s.given, id) }
 
-	return !isEarliest && !hasOffset && start.SequenceNumber == nil && start.EnqueuedTime == nil
+// after returns where a partition continues after its checkpoint, which may be zero. generation is the hub's.
+func (s starts) after(id string, checkpoint tenure.Position, generation string) azeventhubs.StartPosition {
+	switch {
+	case areOtherHubs(checkpoint.Generation(), generation):
+		return fromEarliest()
+	case !checkpoint.IsZero():
+		return hublink.StartAfter(record.CleanPosition(checkpoint))
+	case s.isLatest(id):
+		// The group has started without this partition, so all its events are newer than the group.
+		return fromEarliest()
+	}
+
+	return hublink.ConfiguredStart(s.given, id)
+}
+
+func fromEarliest() azeventhubs.StartPosition { return azeventhubs.StartPosition{Earliest: new(true)} }
+
+// areOtherHubs reports whether two generations are known to differ. An empty one matches any.
+func areOtherHubs(a, b string) bool { return a != "" && b != "" && a != b }
+
+// groupStart starts a new group before the member joins it. Only the member's source uses it, and never concurrently.
+type groupStart struct {
+	hub    hub
+	starts starts
+	log    *zap.Logger
+
+	latest *sdkstart.Latest // nil until the program's positions are accepted
+}
+
+// ensure stores the latest events as the checkpoints of a new group, if the program starts there. Once it has
+// succeeded, it sends no more requests: if etcd loses its data later, the member puts the checkpoints back.
+func (g *groupStart) ensure(ctx context.Context, records *groups.Store, ids []string) error {
+	if g.latest == nil {
+		if err := g.requireStated(ctx, records, ids); err != nil {
+			return err
+		}
+
+		g.latest = sdkstart.NewLatest(records, g.hub.Group(), g.hub, g.starts.isLatest, g.log)
+	}
+
+	err := g.latest.Start(ctx)
+	if errors.Is(err, sdkstart.ErrHub) {
+		return tenure.Transient(fmt.Errorf("start a new consumer group: %w", err))
+	}
+
+	return err
+}
+
+// requireStated fails in a new group unless the program has stated where each partition starts. The SDK's default would
+// pass over the backlog if the prefix is wrong, an import was forgotten, or etcd has lost its data.
+func (g *groupStart) requireStated(ctx context.Context, records *groups.Store, ids []string) error {
+	unstated := slices.IndexFunc(ids, g.starts.isUnstated)
+	if unstated < 0 {
+		return nil
+	}
+
+	group := g.hub.Group()
+	if isNew, err := sdkstart.IsNew(ctx, records, group); !isNew {
+		return err
+	}
+
+	reset := shell.Command("tenure checkpoint reset", group.String()).
+		With("--all", "--if-new", "--source", "eventhubs", "--to", "latest").With(records.Session.Keys.Flags()...)
+
+	return fmt.Errorf("%w: group %v has no checkpoints, and StartPositions has no position for partition %s. "+
+		"If the group has run before, check the endpoints and the prefix, or import its checkpoints (docs/migration.md). "+
+		"Otherwise set StartPositions.Default to Earliest or Latest, or run once: %s",
+		tenure.ErrInvalidArgument, group, ids[unstated], reset)
 }

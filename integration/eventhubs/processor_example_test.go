@@ -53,14 +53,6 @@ func TestProcessorExample_KeepsPartitionUntilLastCheckpoint(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close(t.Context())) }()
 
-	etagOfOwner := func() string {
-		listed, err := store.ListOwnership(t.Context(), s.group())
-		require.NoError(t, err)
-		require.Len(t, listed, 1)
-		require.NotEmpty(t, listed[0].OwnerID, "the partition was given up")
-		return listed[0].ETag
-	}
-
 	// The program blocks in its first event, which is larger than a pipe holds.
 	cmd := testkit.CommandContext(t.Context(), program)
 	cmd.Env = append(os.Environ(),
@@ -71,13 +63,12 @@ func TestProcessorExample_KeepsPartitionUntilLastCheckpoint(t *testing.T) {
 	_, err = stdout.Read(make([]byte, 1))
 	require.NoError(t, err)
 
-	// After SIGTERM, the Processor's next round still renews the ownership.
+	// After SIGTERM, the process still owns the partition.
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
-	polls := time.Tick(100 * time.Millisecond)
-	deadline := time.Now().Add(awaitTimeout)
-	for atSignal := etagOfOwner(); etagOfOwner() == atSignal; {
-		require.True(t, (<-polls).Before(deadline), "the ownership was not renewed")
-	}
+	require.Never(t, func() bool {
+		listed, err := store.ListOwnership(t.Context(), s.group())
+		return err == nil && (len(listed) != 1 || listed[0].OwnerID == "")
+	}, 2*time.Second, 100*time.Millisecond, "the partition was given up")
 
 	// Once its output is read, the program stores the checkpoint, and exits.
 	_, err = io.Copy(io.Discard, stdout)

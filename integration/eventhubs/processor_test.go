@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
@@ -25,7 +25,7 @@ const processorPrefix = "/processors"
 // sdkProcessor is a running Processor of sdkadapter.NewProcessor, which has opened all partitions.
 type sdkProcessor struct {
 	t          *testing.T
-	partitions map[string]*azeventhubs.ProcessorPartitionClient
+	partitions map[string]*sdkadapter.PartitionClient
 	stop       func()
 }
 
@@ -33,12 +33,16 @@ func (s *hubTest) startSDKProcessor(starts azeventhubs.StartPositions) *sdkProce
 	t := s.t
 	t.Helper()
 
+	if starts.Default == (azeventhubs.StartPosition{}) {
+		starts.Default.Latest = new(true)
+	}
+
 	client := s.client("", azeventhubs.RetryOptions{}).SDK()
 	processor, err := sdkadapter.NewProcessor(t.Context(), etcdtest.NewClient(t, s.etcd), client, &sdkadapter.Options{
 		Processor: &azeventhubs.ProcessorOptions{
 			LoadBalancingStrategy: azeventhubs.ProcessorStrategyGreedy, StartPositions: starts,
 		},
-		Store: &etcdstore.CheckpointStoreOptions{Prefix: processorPrefix, LeaseTTL: time.Minute},
+		Member: &balancer.Options{Prefix: processorPrefix, LeaseTTL: time.Minute},
 	})
 	require.NoError(t, err)
 
@@ -46,8 +50,13 @@ func (s *hubTest) startSDKProcessor(starts azeventhubs.StartPositions) *sdkProce
 	result := make(chan error, 1)
 	go func() { result <- processor.Run(running) }()
 
-	p := &sdkProcessor{t: t, partitions: make(map[string]*azeventhubs.ProcessorPartitionClient), stop: func() {
+	partitions := make(map[string]*sdkadapter.PartitionClient)
+	p := &sdkProcessor{t: t, partitions: partitions, stop: func() {
 		cancel()
+		for _, partition := range partitions {
+			require.NoError(t, partition.Close(t.Context()))
+		}
+
 		require.NoError(t, <-result)
 		require.NoError(t, processor.Close(t.Context()))
 	}}

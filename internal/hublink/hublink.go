@@ -3,6 +3,9 @@
 // share a group.
 package hublink
 
+// MaxCredit is the most events that the SDK prefetches, and the most that it allows in a call without prefetching.
+const MaxCredit = 5000
+
 // OwnerLevel returns the owner level of a member's link. With the fencing token as its level, Event Hubs itself
 // disconnects the reader of a former owner. But while the group has owners that are not members, it is the level of the
 // SDKs' Processors, which could not take over a link with a higher one.

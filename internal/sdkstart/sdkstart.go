@@ -13,6 +13,7 @@ import (
 	"fmt"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"go.uber.org/zap"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
@@ -61,6 +62,7 @@ type Latest struct {
 	group   tenure.Group
 	hub     Hub
 	applies func(partitionID string) bool
+	log     *zap.Logger
 
 	starting   *semaphore.Weighted // guards the following fields
 	hasStarted bool
@@ -68,13 +70,17 @@ type Latest struct {
 	// ends holds the last events that were looked up so far, by partition ID. A hub with many partitions may take longer
 	// than a client waits, or exceed its quota of queries, so each attempt continues the previous one.
 	ends map[string]tenure.Position
+
+	passesEvents bool // one of those partitions was not empty
 }
 
 // NewLatest returns the start of a group, whose names must be folded. applies reports whether the program starts a
 // partition at its latest event. The others get no checkpoint.
-func NewLatest(records *groups.Store, group tenure.Group, hub Hub, applies func(partitionID string) bool) *Latest {
+func NewLatest(
+	records *groups.Store, group tenure.Group, hub Hub, applies func(partitionID string) bool, log *zap.Logger,
+) *Latest {
 	return &Latest{
-		records: records, group: group, hub: hub, applies: applies,
+		records: records, group: group, hub: hub, applies: applies, log: log,
 		starting: semaphore.NewWeighted(1), ends: make(map[string]tenure.Position),
 	}
 }
@@ -125,7 +131,20 @@ func (l *Latest) tryStart(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrHub, hubErr)
 	}
 
-	return l.records.Start(ctx, seen, first)
+	if err := l.records.Start(ctx, seen, first); err != nil {
+		return err
+	}
+
+	// If the prefix is wrong, an import was forgotten, or etcd has lost its data, nothing else shows that.
+	if l.passesEvents {
+		l.log.Warn("group has no checkpoint, passing over any events before its start",
+			zap.Stringer("group", l.group), zap.String("start", "after the latest event"),
+			zap.String("remedy", "if it has run before, either its checkpoints were not imported (docs/migration.md), "+
+				"its name or prefix has changed (docs/operations/rename-group.md), or etcd has lost its data "+
+				"(docs/runbooks/etcd-lost.md)"))
+	}
+
+	return nil
 }
 
 // lookUp returns a checkpoint at the last event of each partition to which the start applies.
@@ -150,6 +169,7 @@ func (l *Latest) lookUp(ctx context.Context) ([]groups.PartitionRecords, error) 
 			}
 
 			l.ends[id] = lastEvent(end).WithGeneration(generation)
+			l.passesEvents = l.passesEvents || !end.IsEmpty
 		}
 
 		checkpoint := tenure.Checkpoint{Group: l.group, PartitionID: id, Position: l.ends[id]}

@@ -9,6 +9,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/testkit"
@@ -22,6 +24,7 @@ func TestMain(m *testing.M) { etcdtest.Main(m) }
 type fakeHub struct {
 	created time.Time
 	last    int64                 // the sequence number of each partition's last event
+	isEmpty bool                  // all events have expired
 	onQuery func(id string) error // called for each query about a partition, unless it is nil
 }
 
@@ -38,7 +41,9 @@ func (h *fakeHub) GetPartitionProperties(
 		err = h.onQuery(id)
 	}
 
-	return azeventhubs.PartitionProperties{LastEnqueuedSequenceNumber: h.last, LastEnqueuedOffset: "100"}, err
+	return azeventhubs.PartitionProperties{
+		LastEnqueuedSequenceNumber: h.last, LastEnqueuedOffset: "100", IsEmpty: h.isEmpty,
+	}, err
 }
 
 // fixture is a new group.
@@ -46,6 +51,8 @@ type fixture struct {
 	t       *testing.T
 	records *groups.Store
 	group   tenure.Group
+	log     zapcore.Core
+	logged  *observer.ObservedLogs
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -55,11 +62,14 @@ func newFixture(t *testing.T) *fixture {
 	require.NoError(t, err)
 	t.Cleanup(records.Close)
 
-	return &fixture{t: t, records: records, group: tenure.Group{Namespace: "ns", Stream: "orders", Name: "billing"}}
+	f := &fixture{t: t, records: records, group: tenure.Group{Namespace: "ns", Stream: "orders", Name: "billing"}}
+	f.log, f.logged = observer.New(zap.WarnLevel)
+
+	return f
 }
 
 func (f *fixture) latest(hub Hub) *Latest {
-	return NewLatest(f.records, f.group, hub, func(string) bool { return true })
+	return NewLatest(f.records, f.group, hub, func(string) bool { return true }, zap.New(f.log))
 }
 
 // checkpoints returns the stored sequence numbers, by partition.
@@ -124,4 +134,23 @@ func TestLatest_SlowProcessKeepsFasterOnesStart(t *testing.T) {
 
 	require.NoError(t, slow.Start(t.Context()))
 	require.Equal(t, map[string]int64{"0": 5, "1": 5}, f.checkpoints())
+}
+
+func TestLatest_WarnsOnceIfItPassesOverEvents(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+
+	// The second process finds the group started, and passes over nothing.
+	require.NoError(t, f.latest(&fakeHub{last: 5}).Start(t.Context()))
+	require.NoError(t, f.latest(&fakeHub{last: 9}).Start(t.Context()))
+
+	require.Equal(t, 1, f.logged.FilterMessageSnippet("passing over any events").Len())
+}
+
+func TestLatest_IsSilentInEmptyHub(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+
+	require.NoError(t, f.latest(&fakeHub{last: 5, isEmpty: true}).Start(t.Context()))
+	require.Empty(t, f.logged.All())
 }

@@ -31,6 +31,7 @@ type groupStarts struct {
 	hubs     *hubClients
 	records  *groups.Store
 	failures *startFailures
+	log      *zap.Logger
 	stop     func() // stops the command
 
 	mu      sync.Mutex
@@ -40,7 +41,7 @@ type groupStarts struct {
 
 func newGroupStarts(hubs *hubClients, records *groups.Store, log *zap.Logger, stop func()) *groupStarts {
 	return &groupStarts{
-		hubs: hubs, records: records, stop: stop,
+		hubs: hubs, records: records, log: log, stop: stop,
 		failures: &startFailures{records: records, log: loglimit.New(log), groups: make(map[tenure.Group]failingGroup)},
 		latest:   make(map[tenure.Group]*sdkstart.Latest),
 	}
@@ -66,7 +67,8 @@ func (s *groupStarts) startAtLatest(ctx context.Context, group tenure.Group) err
 	s.mu.Lock()
 	latest := s.latest[group]
 	if latest == nil {
-		latest = sdkstart.NewLatest(s.records, group, groupHub{s.hubs, group}, func(string) bool { return true })
+		toAll := func(string) bool { return true }
+		latest = sdkstart.NewLatest(s.records, group, groupHub{s.hubs, group}, toAll, s.log)
 		s.latest[group] = latest
 	}
 

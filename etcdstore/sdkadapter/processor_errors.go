@@ -1,0 +1,57 @@
+package sdkadapter
+
+import (
+	"context"
+	"errors"
+	"net"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/Azure/go-amqp"
+)
+
+// Reasons why a client stores no more checkpoints. They complete the error of [PartitionClient.UpdateCheckpoint].
+var (
+	errDeparted = errors.New("this process no longer owns it")
+	errReplaced = errors.New("it starts again at its checkpoint")
+	errTooLate  = errors.New("its client was closed first")
+	errStopped  = errors.New("the Processor has stopped")
+)
+
+// errClosed is the error of ReceiveEvents after the program has closed the client.
+var errClosed = errors.New("sdkadapter: the partition's client is closed")
+
+// newMoveError returns the error of a client whose partition moves or restarts.
+//
+// It must be the SDK's type, and not wrap it, because some programs assert that type. But a value that we create prints
+// "unknown error", and only the SDK can give it a text. So we let the SDK convert the error of a client whose dialer
+// fails with ours. That client never connects.
+func newMoveError() *azeventhubs.Error {
+	options := &azeventhubs.ConsumerClientOptions{
+		RetryOptions: azeventhubs.RetryOptions{MaxRetries: -1},
+		NewWebSocketConn: func(context.Context, azeventhubs.WebSocketConnParams) (net.Conn, error) {
+			return nil, moveError{}
+		},
+	}
+
+	const nowhere = "Endpoint=sb://nowhere.invalid;SharedAccessKeyName=none;SharedAccessKey=none;EntityPath=none"
+	client, err := azeventhubs.NewConsumerClientFromConnectionString(nowhere, "", "none", options)
+	if err == nil {
+		_, err = client.GetEventHubProperties(context.Background(), nil)
+	}
+
+	if converted, ok := errors.AsType[*azeventhubs.Error](err); ok {
+		converted.Code = azeventhubs.ErrorCodeOwnershipLost
+		return converted
+	}
+
+	return &azeventhubs.Error{Code: azeventhubs.ErrorCodeOwnershipLost}
+}
+
+// moveError has the text of newMoveError. To the SDK, it is the failure of a link.
+type moveError struct{}
+
+func (moveError) Error() string {
+	return "the partition moves or restarts, which is normal: close its client, and keep running"
+}
+
+func (moveError) Unwrap() error { return new(amqp.LinkError) }
