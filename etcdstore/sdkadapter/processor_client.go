@@ -20,10 +20,10 @@ type PartitionClient struct {
 	// A client outlasts the runs of the member's handler, see processor_clients.go. It has three states, and only moves
 	// forward:
 	//
-	//	State    ReceiveEvents  UpdateCheckpoint  Entered when
-	//	reading  works          works             the program gets the client
-	//	stopped  fails          works             the partition drains, the program closes it, or its link is taken
-	//	ended    fails          fails             the partition has gone, or has another client
+	//	State    Calls that work   Entered when
+	//	reading  all               the program gets the client
+	//	stopped  UpdateCheckpoint  the partition drains, the program closes the client, or its link is taken
+	//	ended    none              the partition has gone, or has another client
 	//
 	// Between two runs, a call that would work waits.
 
@@ -104,8 +104,8 @@ type result struct {
 // PartitionID returns the partition's ID.
 func (c *PartitionClient) PartitionID() string { return c.id }
 
-// ReceiveEvents waits until it has count events, or ctx is done. As in the SDK, it returns ctx's error only if it has no
-// events.
+// ReceiveEvents waits until it has count events, or ctx is done. As in the SDK, it returns ctx's error only if it has
+// no events.
 //
 // It returns no events while the lease is in doubt, and keeps waiting. If the link fails, the Processor logs that, and
 // opens another. So apart from ctx's, it has two errors, which are both an [azeventhubs.Error]. Close the client after

@@ -3,6 +3,7 @@ package sdkadapter
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -26,25 +27,37 @@ var errClosed = errors.New("sdkadapter: the partition's client is closed")
 // "unknown error", and only the SDK can give it a text. So we let the SDK convert the error of a client whose dialer
 // fails with ours. That client never connects.
 func newMoveError() *azeventhubs.Error {
-	options := &azeventhubs.ConsumerClientOptions{
-		RetryOptions: azeventhubs.RetryOptions{MaxRetries: -1},
-		NewWebSocketConn: func(context.Context, azeventhubs.WebSocketConnParams) (net.Conn, error) {
-			return nil, moveError{}
-		},
+	converted, ok := errors.AsType[*azeventhubs.Error](receiveFailingWith(moveError{}))
+	if !ok {
+		converted = new(azeventhubs.Error)
 	}
 
-	const nowhere = "Endpoint=sb://nowhere.invalid;SharedAccessKeyName=none;SharedAccessKey=none;EntityPath=none"
-	client, err := azeventhubs.NewConsumerClientFromConnectionString(nowhere, "", "none", options)
+	converted.Code = azeventhubs.ErrorCodeOwnershipLost
+
+	return converted
+}
+
+// receiveFailingWith returns the error of a receive whose dialer fails.
+func receiveFailingWith(dialErr error) error {
+	const nowhere = "Endpoint=sb://nowhere.invalid;SharedAccessKeyName=none;SharedAccessKey=none"
+
+	client, err := azeventhubs.NewConsumerClientFromConnectionString(nowhere, "none", "none",
+		&azeventhubs.ConsumerClientOptions{
+			RetryOptions: azeventhubs.RetryOptions{MaxRetries: -1},
+			NewWebSocketConn: func(context.Context, azeventhubs.WebSocketConnParams) (net.Conn, error) {
+				return nil, dialErr
+			},
+		})
+	if err != nil {
+		return fmt.Errorf("create the client: %w", err)
+	}
+
+	partition, err := client.NewPartitionClient("none", nil)
 	if err == nil {
-		_, err = client.GetEventHubProperties(context.Background(), nil)
+		_, err = partition.ReceiveEvents(context.Background(), 1, nil)
 	}
 
-	if converted, ok := errors.AsType[*azeventhubs.Error](err); ok {
-		converted.Code = azeventhubs.ErrorCodeOwnershipLost
-		return converted
-	}
-
-	return &azeventhubs.Error{Code: azeventhubs.ErrorCodeOwnershipLost}
+	return fmt.Errorf("receive: %w", err)
 }
 
 // moveError has the text of newMoveError. To the SDK, it is the failure of a link.
