@@ -51,9 +51,10 @@ skips any event that is not handled yet, such as one that kills the process befo
 Check that number well. If it is beyond the end of the stream, the partition is paused until you
 undo the skip and resume with --force. An event hub's consumer skips that event when it arrives.
 
-A consumer in Go and "tenure consume" need only the sequence number. Workers that resume at offsets,
-and the Event Hubs SDKs, also need the event's offset, as they would have stored it. So if the
-checkpoint has an offset and no such consumer is running, give --offset or --no-offset.
+A consumer in Go, sdkadapter.NewProcessor and "tenure consume" need only the sequence number.
+Workers that resume at offsets, and SDK clients, also need the event's offset, as they would have
+stored it. So if the checkpoint has an offset and no such consumer is running, give --offset or
+--no-offset.
 ` + undoHelp + `That restores the whole checkpoint, so it repeats the events since, and undoes later skips too.
 Then remove the record of the skip with "tenure event forget", unless its consumer already has.`
 
@@ -160,8 +161,9 @@ func describeSkip(since *groups.Snapshot, stored tenure.Checkpoint, event int64)
 		return fmt.Sprintf("Event %d is skipped.", event)
 	}
 
-	return fmt.Sprintf("Only a Go consumer or \"tenure consume\" will skip event %d. Workers, plain handlers and SDK "+
-		"clients still get it: they can skip only the event that follows their checkpoint, which is %d.", event, at+1)
+	return fmt.Sprintf("Only a Go consumer, sdkadapter.NewProcessor or \"tenure consume\" will skip event %d. Workers, "+
+		"plain handlers and SDK clients still get it: they can skip only the event that follows their checkpoint, "+
+		"which is %d.", event, at+1)
 }
 
 // planSkip returns the checkpoint and the record that skip an event. offset may be empty.
