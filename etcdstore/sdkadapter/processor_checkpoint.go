@@ -73,11 +73,7 @@ func (c *PartitionClient) want(at tenure.Position) *checkpoint {
 	}
 
 	c.pending = &checkpoint{at: at, stored: make(chan struct{})}
-
-	select {
-	case c.changed <- struct{}{}:
-	default:
-	}
+	c.notify()
 
 	return c.pending
 }

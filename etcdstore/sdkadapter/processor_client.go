@@ -33,7 +33,7 @@ type PartitionClient struct {
 	handled    []seqset.Range // events after its start that a consumer has handled, or an operator has skipped
 	settings   *settings
 	requests   chan *request // to the reader of the current run
-	changed    chan struct{} // tells the handler of a pending checkpoint
+	changed    chan struct{} // tells the handler of a pending checkpoint, or the end of a batch
 	closed     chan struct{}
 	work       *workTimer
 
@@ -135,6 +135,7 @@ func (c *PartitionClient) ReceiveEvents(
 	// The program would not ask for more if it had failed.
 	if run, hadBatch := c.finishBatch(); hadBatch {
 		run.Succeeded()
+		c.notify()
 	}
 
 	r := &request{ctx: ctx, count: count, options: options, result: make(chan result, 1)}
@@ -214,6 +215,13 @@ func (c *PartitionClient) currentBatch() batch {
 	defer c.mu.Unlock()
 
 	return c.batch
+}
+
+func (c *PartitionClient) notify() {
+	select {
+	case c.changed <- struct{}{}:
+	default:
+	}
 }
 
 // Close lets the partition move. If it stays, the Processor hands out another client after its UpdateInterval, which

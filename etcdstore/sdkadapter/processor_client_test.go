@@ -279,6 +279,28 @@ func TestOutage_ReplacesClientIfAnotherOwnerHasBeenThere(t *testing.T) {
 	})
 }
 
+func TestOutage_MoveRightAfterItWaitsForShortBatch(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(100)
+		alice := s.start("alice")
+		client := alice.next()
+		bob := s.start("bob")
+
+		// Alice is cut off, and gets a batch just before her lease is in doubt.
+		alice.network.Cut(etcdsim.ToServer)
+		s.receive(client, 0, 9)
+		for !alice.hasLogged("partition ownership uncertain") {
+			elapse(10 * time.Millisecond)
+		}
+
+		// Her renewal arrives after all, together with the news of a move.
+		s.pin("bob")
+		alice.network.Heal()
+		bob.requireNoClient(600 * time.Millisecond)
+		bob.next()
+	})
+}
+
 func TestReceiveEvents_ChecksLeaseClock(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		s.hub.add(100)

@@ -162,6 +162,8 @@ func (all *clients) serve(ctx context.Context, run *driver.Run, client *Partitio
 	// A drain does not end this wait. The program may be handling a batch, or saving its state.
 	if !client.storeUntil(run, client.closed) {
 		all.endIfLate(run, client)
+		awaitBatch(run, client)
+
 		return nil
 	}
 
@@ -223,6 +225,24 @@ func (all *clients) endIfLate(run *driver.Run, client *PartitionClient) {
 	select {
 	case <-client.closed:
 	case <-all.stopped:
+	}
+}
+
+// awaitBatch gives the program most of the stop timeout to finish its batch. If the lease is in doubt for only
+// a moment, and the partition has to move just then, the member releases it as soon as its handler has returned.
+//
+// A longer batch is not waited for. The handler would count as hung, although the program may only be waiting for etcd.
+func awaitBatch(run *driver.Run, client *PartitionClient) {
+	limit := time.After(run.StopTimeout * 3 / 4)
+
+	for client.currentBatch().isOpen {
+		select {
+		case <-client.changed:
+		case <-client.closed:
+			return
+		case <-limit:
+			return
+		}
 	}
 }
 
