@@ -208,7 +208,7 @@ func (d *delivery[T]) skip(event Event[T], cause error, cover func()) (rejected,
 	}
 
 	d.consumer.meters.skipped.Inc()
-	d.consumer.meters.missed.WithLabelValues(missedSkipped).Inc()
+	d.consumer.meters.missed.Skipped()
 	d.log.Warn("event skipped", positionField(event.Position), zap.Error(cause))
 	return nil, nil
 }

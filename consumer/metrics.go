@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/metrics"
 )
 
@@ -15,15 +16,9 @@ type meters struct {
 	succeeded, failed, skipped prometheus.Counter
 
 	calls      prometheus.Histogram
-	missed     *prometheus.CounterVec
+	missed     driver.Missed
 	duplicates prometheus.Counter
 }
-
-// Values of the label "reason" of tenure_events_missed_total.
-const (
-	missedExpired = "expired"
-	missedSkipped = "skipped"
-)
 
 func newMeters() meters {
 	handled := metrics.Counters("tenure_events_handled_total",
@@ -36,10 +31,8 @@ func newMeters() meters {
 		failed:    handled.WithLabelValues("failed"),
 		skipped:   handled.WithLabelValues("skipped"),
 
-		calls: metrics.NewCallDurations(),
-		missed: metrics.Counters("tenure_events_missed_total",
-			"Events that no handler receives: they expired before they were handled, or were skipped.",
-			"reason", missedExpired, missedSkipped),
+		calls:  metrics.NewCallDurations(),
+		missed: driver.NewMissed(),
 		duplicates: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tenure_events_duplicate_total",
 			Help: "Events that arrived again and were omitted, because a database has recorded them as applied.",

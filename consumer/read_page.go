@@ -7,12 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer/internal/order"
 	"github.com/tenure-go/tenure/consumer/internal/schedule"
-	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
@@ -146,11 +143,7 @@ func (f *filler[T]) reportExpired(events int64) {
 
 	d.mu.Unlock()
 
-	if lost := seqset.Count(missing, last, last+events); lost > 0 {
-		loglimit.Off(f.log).Warn("events have expired before they were handled", zap.Int64("after", last),
-			zap.Int64("events", lost), zap.String("remedy", "a longer retention, or more consumers"))
-		d.consumer.meters.missed.WithLabelValues(missedExpired).Add(float64(lost))
-	}
+	d.consumer.meters.missed.Expired(f.log, last, seqset.Count(missing, last, last+events))
 }
 
 var errEnded = errors.New("the delivery has ended")

@@ -144,7 +144,8 @@ func (s *Stream) Ping(ctx context.Context) error {
 func (s *Stream) Open(
 	ctx context.Context, p *consumer.Partition, after tenure.Position,
 ) (consumer.Reader[*azeventhubs.ReceivedEventData], error) {
-	r := &reader{stream: s, partition: p}
+	gaps := hublink.Gaps{Partition: p.ID, Query: s.client.QueryPartitionUrgently, Log: p.Logger()}
+	r := &reader{stream: s, partition: p, gaps: gaps}
 	if err := r.begin(ctx, after); err != nil {
 		return nil, err
 	}

@@ -41,6 +41,7 @@ type clients struct {
 	next       chan *PartitionClient // has no buffer, so a partition that the program has not taken can move immediately
 	stopped    chan struct{}         // closed when the member has left
 	goroutines *semaphore.Weighted
+	missed     driver.Missed
 
 	mu     sync.Mutex
 	latest map[string]*PartitionClient // by partition ID
@@ -53,6 +54,7 @@ func newClients(h hub, s *settings) *clients {
 		next:       make(chan *PartitionClient),
 		stopped:    make(chan struct{}),
 		goroutines: semaphore.NewWeighted(allGoroutines),
+		missed:     driver.NewMissed(),
 		latest:     make(map[string]*PartitionClient),
 	}
 }

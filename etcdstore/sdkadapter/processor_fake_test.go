@@ -25,6 +25,7 @@ type fakeHub struct {
 	links      map[*fakeLink]bool // those that are attached
 	refusal    error              // of each attempt to attach
 	closeDelay time.Duration
+	expired    int // the number of events that each partition no longer has
 }
 
 func newFakeHub(partitions int) *fakeHub {
@@ -138,8 +139,13 @@ func (c *fakeClient) GetPartitionProperties(
 	last := int64(len(c.partitions[index])) - 1
 
 	return azeventhubs.PartitionProperties{
-		IsEmpty: last < 0, LastEnqueuedSequenceNumber: last, LastEnqueuedOffset: strconv.FormatInt(10*last, 10),
+		IsEmpty: last < 0, BeginningSequenceNumber: int64(c.expired),
+		LastEnqueuedSequenceNumber: last, LastEnqueuedOffset: strconv.FormatInt(10*last, 10),
 	}, err
+}
+
+func (c *fakeClient) QueryPartitionUrgently(ctx context.Context, id string) (azeventhubs.PartitionProperties, error) {
+	return c.GetPartitionProperties(ctx, id, nil)
 }
 
 //nolint:ireturn // See hub.
@@ -208,6 +214,7 @@ func (l *fakeLink) take(limit int) (_ []*azeventhubs.ReceivedEventData, changed 
 		l.err = l.attach()
 	}
 
+	l.next = max(l.next, h.expired)
 	all := h.partitions[l.partition]
 	events := all[min(l.next, len(all)):min(l.next+limit, len(all))]
 	l.next += len(events)

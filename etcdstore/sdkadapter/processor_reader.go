@@ -53,6 +53,8 @@ type reader struct {
 	after    tenure.Position           // the event that precedes it; zero if that is unknown
 	failures int                       // since a link has last worked
 	backoff  *retry.Backoff
+	gaps     hublink.Gaps
+	seen     int64 // the number of the last event that a link has received, or that precedes the start; -1 if unknown
 }
 
 func newReader(handler context.Context, run *driver.Run, client *PartitionClient, all *clients) *reader {
@@ -66,8 +68,17 @@ func newReader(handler context.Context, run *driver.Run, client *PartitionClient
 		backoff: retry.NewBackoff(100*time.Millisecond, 10*time.Second),
 	}
 
-	if r.start, r.after = client.position(); r.after.IsZero() {
-		r.after = run.Stored().Position
+	r.gaps = hublink.Gaps{Partition: run.ID, Query: r.hub.QueryPartitionUrgently, Log: r.log}
+	r.start, r.after = client.position()
+	r.seen = r.after.SequenceNumber()
+
+	if stored := run.Stored(); r.after.IsZero() {
+		r.after = stored.Position
+
+		// The events that are missing after a reset may all have been handled before it.
+		if !stored.State.Reset && !hublink.IsEarliest(r.start) {
+			r.seen = stored.SequenceNumber()
+		}
 	}
 
 	return r
@@ -145,7 +156,7 @@ func (r *reader) awaitEvent(
 			return nil, err
 		}
 
-		if events = r.unhandled(filter, events); len(events) > 0 {
+		if events = r.unhandled(ctx, filter, events); len(events) > 0 {
 			return events[0], nil
 		}
 	}
@@ -166,7 +177,7 @@ func (r *reader) respond(
 	}
 
 	rest, err := receiveRest(ctx, l, call)
-	events := slices.Concat([]*azeventhubs.ReceivedEventData{first}, r.unhandled(filter, rest))
+	events := slices.Concat([]*azeventhubs.ReceivedEventData{first}, r.unhandled(ctx, filter, rest))
 	call.result <- result{events: events, handler: r.handler}
 
 	// The client refuses a result only if this reader is about to stop.
@@ -196,7 +207,7 @@ func receiveRest(ctx context.Context, l link, call *request) ([]*azeventhubs.Rec
 
 // unhandled removes the events that precede the link's start, and those that the checkpoint lists as handled.
 func (r *reader) unhandled(
-	filter *hublink.Filter, events []*azeventhubs.ReceivedEventData,
+	ctx context.Context, filter *hublink.Filter, events []*azeventhubs.ReceivedEventData,
 ) []*azeventhubs.ReceivedEventData {
 	events, old := filter.Apply(events)
 	if old > 0 {
@@ -204,9 +215,28 @@ func (r *reader) unhandled(
 			zap.Int("events", old), zap.String("start", hublink.Describe(filter.Start)))
 	}
 
+	for _, event := range events {
+		r.reportExpired(ctx, event.SequenceNumber)
+	}
+
 	return slices.DeleteFunc(events, func(event *azeventhubs.ReceivedEventData) bool {
 		return seqset.Has(r.client.handled, event.SequenceNumber)
 	})
+}
+
+// reportExpired logs and counts the events that have expired between the previous event and the next.
+func (r *reader) reportExpired(ctx context.Context, next int64) {
+	last := r.seen
+	r.seen = next
+
+	if last < 0 || next <= last+1 {
+		return
+	}
+
+	// If the process was suspended, its successor may have handled them since.
+	if expired := r.gaps.Expired(ctx, last, next); r.handler.Err() == nil {
+		r.clients.missed.Expired(r.log, last, expired-seqset.Count(r.client.handled, last, last+expired))
+	}
 }
 
 // watchIdle finds out whether a link is silent because its partition has no events. Only then may the member become
@@ -256,6 +286,7 @@ func (r *reader) linkFailed(ctx context.Context, err error) {
 		r.log.Warn("offset unknown because of geo-replication, starting at the earliest event", zap.Error(err))
 		r.start = fromEarliest()
 		r.after = tenure.Position{}
+		r.seen = -1
 	default:
 		r.retryLater(ctx, r.explain(ctx, err))
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
@@ -134,6 +135,34 @@ func TestRun_TrustsCheckpointOfHubThatItHasNotSeenYet(t *testing.T) {
 
 		s.pin("bob")
 		s.receive(bob.next(), 10, 19)
+	})
+}
+
+func TestRun_ReportsExpiredEvents(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(100)
+		s.rewrite(tenure.At(9), tenure.CheckpointState{})
+		s.hub.change(func() { s.hub.expired = 40 })
+
+		alice := s.start("alice")
+		s.receive(alice.next(), 40, 49)
+
+		warnings := alice.logs.FilterMessage("events have expired before they were handled").All()
+		require.Len(t, warnings, 1)
+		require.EqualValues(t, 30, warnings[0].ContextMap()["events"])
+		require.InDelta(t, 30, testutil.ToFloat64(alice.clients.missed.WithLabelValues("expired")), 0)
+	})
+}
+
+func TestRun_ReportsNoExpiredEventsAfterReset(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(100)
+		s.rewrite(tenure.At(9), tenure.CheckpointState{Reset: true})
+		s.hub.change(func() { s.hub.expired = 40 })
+
+		alice := s.start("alice")
+		s.receive(alice.next(), 40, 49)
+		require.Empty(t, alice.logs.All())
 	})
 }
 
