@@ -147,7 +147,9 @@ func startKafkaFleets(t *testing.T, members []kafkaMember) kafkaFleets {
 	var fleets kafkaFleets
 	for _, member := range members {
 		member.Broker = broker
-		fleets = append(fleets, &kafkaFleet{member: member, etcd: etcd.Endpoints()[0], results: make(series)})
+		fleets = append(fleets, &kafkaFleet{
+			member: member, etcd: etcd.Endpoints()[0], results: make(series), handled: newTally(kafkaPartitions),
+		})
 	}
 	return fleets
 }
@@ -211,24 +213,24 @@ func (all kafkaFleets) awaitRecords(t *testing.T, n int64) {
 	t.Helper()
 	var latest int64
 	for _, f := range all {
-		latest = max(latest, slices.Max(f.nextOffsets()))
+		latest = max(latest, slices.Max(f.handled.next()))
 	}
 
 	for _, f := range all {
-		require.Eventually(t, func() bool { return slices.Min(f.nextOffsets()) >= latest+n }, 3*time.Minute, kafkaInterval)
+		require.Eventually(t, func() bool { return slices.Min(f.handled.next()) >= latest+n }, 3*time.Minute, kafkaInterval)
 	}
 }
 
 // measure adds what happens during a scenario to the results of each fleet.
 func (all kafkaFleets) measure(scenario string, play func()) {
 	for _, f := range all {
-		f.takeDisruption()
+		f.handled.takeDisruption()
 	}
 
 	play()
 
 	for _, f := range all {
-		d := f.takeDisruption()
+		d := f.handled.takeDisruption()
 		f.results.add(measures{
 			scenario + ", pause":   d.longestPause.Seconds(),
 			scenario + ", moves":   float64(d.moves),
@@ -244,22 +246,7 @@ type kafkaFleet struct {
 	processes []*child.Process // oldest first
 	started   int
 	results   series
-
-	mu         sync.Mutex
-	partitions [kafkaPartitions]kafkaProgress
-	disruption disruption
-}
-
-type kafkaProgress struct {
-	next    int64     // the first offset that no process has handled
-	process string    // which handled the latest record
-	at      time.Time // when it did
-}
-
-type disruption struct {
-	longestPause time.Duration
-	moves        int
-	repeats      int
+	handled   *tally
 }
 
 func (f *kafkaFleet) add(t *testing.T) {
@@ -285,67 +272,16 @@ func (f *kafkaFleet) add(t *testing.T) {
 
 // observe accounts for a line of [printRecord].
 func (f *kafkaFleet) observe(process, line string) error {
-	var partition, offset, nanoseconds int64
-	if _, err := fmt.Sscan(line, &partition, &offset, &nanoseconds); err != nil {
+	var nanoseconds int64
+	b := handledBatch{process: process, count: 1}
+	if _, err := fmt.Sscan(line, &b.partition, &b.first, &nanoseconds); err != nil {
 		return fmt.Errorf("%s printed %q: %w", process, line, err)
 	}
-	at := time.Unix(0, nanoseconds)
 
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	before := f.partitions[partition]
-	f.partitions[partition] = kafkaProgress{next: max(before.next, offset+1), process: process, at: at}
-
-	f.disruption.longestPause = max(f.disruption.longestPause, at.Sub(before.at))
-	if process != before.process {
-		f.disruption.moves++
-	}
-	if offset < before.next {
-		f.disruption.repeats++
-	}
-	if offset > before.next {
-		return fmt.Errorf("%s skipped from offset %d to %d in partition %d", process, before.next, offset, partition)
-	}
-	return nil
+	b.at = time.Unix(0, nanoseconds)
+	return f.handled.add(b)
 }
 
-// takeDisruption returns what has happened since its last call.
-func (f *kafkaFleet) takeDisruption() disruption {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	taken := f.disruption
-	f.disruption = disruption{}
-	return taken
-}
-
-func (f *kafkaFleet) nextOffsets() []int64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	var offsets []int64
-	for _, p := range f.partitions {
-		offsets = append(offsets, p.next)
-	}
-	return offsets
-}
-
-// isBalanced reports whether the running processes handle all partitions, in shares that differ by at most one.
 func (f *kafkaFleet) isBalanced() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	handled := make(map[string]int)
-	for _, p := range f.partitions {
-		handled[p.process]++
-	}
-
-	var shares []int
-	total := 0
-	for _, process := range f.processes {
-		shares = append(shares, handled[process.Name()])
-		total += handled[process.Name()]
-	}
-	return total == kafkaPartitions && slices.Max(shares)-slices.Min(shares) <= 1
+	return areEven(f.processes, f.handled.shares(), kafkaPartitions)
 }
