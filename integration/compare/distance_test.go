@@ -73,8 +73,6 @@ func (w *environment) newDistantHub(t *testing.T, partitions int) *distantHub {
 	t.Helper()
 
 	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions, BodySize: bodyOfRead})
-	network := faultproxy.New(t, hub.Address())
-	network.Delay(hubRoundTrip / 2)
 
 	w.groups++
 	return &distantHub{
@@ -82,9 +80,19 @@ func (w *environment) newDistantHub(t *testing.T, partitions int) *distantHub {
 		world:            w,
 		hub:              hub,
 		partitions:       partitions,
-		connectionString: strings.Replace(hub.HubConnectionString(), hub.Address(), network.Addr(), 1),
+		connectionString: fromAfar(t, hub),
 		group:            fmt.Sprint("distant-", w.groups),
 	}
+}
+
+// fromAfar returns a connection string with which the hub is hubRoundTrip away.
+func fromAfar(t *testing.T, hub *hubsim.Server) string {
+	t.Helper()
+
+	network := faultproxy.New(t, hub.Address())
+	network.Delay(hubRoundTrip / 2)
+
+	return strings.Replace(hub.HubConnectionString(), hub.Address(), network.Addr(), 1)
 }
 
 func (h *distantHub) measureTenure(binary string) measures {

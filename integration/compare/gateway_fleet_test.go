@@ -80,7 +80,7 @@ func (f *blobFleet) startProcess() {
 	env := []string{blobGroupEnv + "=" + f.group, blobHubEnv + "=" + f.hub.HubConnectionString()}
 	switch f.setup {
 	case onAzurite:
-		env = append(env, storageEnv+"="+f.bench.azurite)
+		env = append(env, storageEnv+"="+f.bench.azurite.connectionString)
 	case gatewayAsSidecar:
 		env = append(env, storageEnv+"="+f.startSidecar(serve))
 	case gatewayAsParent, gatewayWithoutIDs:
@@ -232,11 +232,7 @@ func (f *blobFleet) etags() map[string]string {
 	f.t.Helper()
 	etags := make(map[string]string)
 	if f.setup == onAzurite {
-		listed, err := f.bench.blobs.ListOwnership(f.t.Context(), f.hub.Address(), f.hub.Hub(), f.group, nil)
-		require.NoError(f.t, err)
-		for _, o := range listed {
-			etags[o.PartitionID] = string(*o.ETag)
-		}
+		etags = f.bench.azurite.etags(f.t, f.hub.HubConnectionString(), f.group)
 	} else {
 		group := record.FoldGroup(tenure.Group{Namespace: f.hub.Address(), Stream: f.hub.Hub(), Name: f.group})
 		listed, err := f.bench.etcd.store.ListOwnership(f.t.Context(), group)

@@ -11,11 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/checkpoints"
-	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/azurite"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
@@ -45,8 +42,7 @@ const (
 type gatewayBench struct {
 	tenure     string // path of the command
 	etcd       *apart
-	azurite    string // connection string
-	blobs      *checkpoints.BlobStore
+	azurite    *blobStorage
 	idle, busy *hubsim.Server // busy gets an event per partition every 2 s
 	groups     atomic.Int64
 }
@@ -90,18 +86,11 @@ func benchGateway(t *testing.T, m mode) figures {
 
 func newGatewayBench(t *testing.T) *gatewayBench {
 	t.Helper()
-	b := &gatewayBench{
-		tenure: buildTenure(t), etcd: newApart(t), azurite: azurite.Start(t).ConnectionString(),
+	return &gatewayBench{
+		tenure: buildTenure(t), etcd: newApart(t), azurite: startAzurite(t),
 		idle: hubsim.Start(t, hubsim.Options{Hub: "idle", Partitions: coldPartitions}),
 		busy: hubsim.Start(t, hubsim.Options{Hub: "busy", Partitions: busyPartitions, AppendRate: busyPartitions / 2}),
 	}
-	client, err := container.NewClientFromConnectionString(b.azurite, blobContainer, nil)
-	require.NoError(t, err)
-	_, err = client.Create(t.Context(), nil)
-	require.NoError(t, err)
-	b.blobs, err = checkpoints.NewBlobStore(client, nil)
-	require.NoError(t, err)
-	return b
 }
 
 // run runs all scenarios of all rounds concurrently, and returns the results of each round by candidate.
@@ -157,7 +146,8 @@ func (b *gatewayBench) newFleet(t *testing.T, setup blobSetup, hub *hubsim.Serve
 	}
 }
 
-const idleTime = 3 * sdkRound
+// idleRounds is for how many of the SDK's rounds the writes of a fleet at rest are counted.
+const idleRounds = 3
 
 // coldStart measures a cold start, and then counts the ownership writes of the balanced fleet.
 func (b *gatewayBench) coldStart(t *testing.T, setup blobSetup) measures {
@@ -166,19 +156,24 @@ func (b *gatewayBench) coldStart(t *testing.T, setup blobSetup) measures {
 	if setup == gatewayWithoutIDs {
 		return m
 	}
-	const interval = sdkRound / 2 // shorter than any round, so that no write is missed
-	before := f.etags()
-	for range idleTime / interval {
-		<-time.After(interval)
-		now := f.etags()
+	m[writesAtRest] = countRewrites(sdkRound, f.etags)
+	return m
+}
+
+// countRewrites returns how often ETags change in idleRounds of the SDK's rounds.
+func countRewrites(round time.Duration, etags func() map[string]string) (writes float64) {
+	before := etags()
+	for range 2 * idleRounds {
+		<-time.After(round / 2) // shorter than any round, so that no write is missed
+		now := etags()
 		for partition, etag := range now {
 			if etag != before[partition] {
-				m[writesAtRest]++
+				writes++
 			}
 		}
 		before = now
 	}
-	return m
+	return writes
 }
 
 // steadyFleet starts a fleet, and returns it with a random process at a random moment after it is balanced. Otherwise
