@@ -30,12 +30,14 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "the Processor has stopped:", runBlobProcessor(group))
 		os.Exit(1)
 	}
-	if spec := os.Getenv(kafkaMemberEnv); spec != "" {
-		if err := runKafkaMember(spec); err != nil {
-			fmt.Fprintln(os.Stderr, "the member stopped:", err)
-			os.Exit(1)
+	for env, run := range map[string]func(string) error{kafkaMemberEnv: runKafkaMember, processorEnv: runProcessorProgram} {
+		if spec := os.Getenv(env); spec != "" {
+			if err := run(spec); err != nil {
+				fmt.Fprintln(os.Stderr, "the process stopped:", err)
+				os.Exit(1)
+			}
+			return
 		}
-		return
 	}
 	os.Exit(etcdtest.Run(m,
 		// azeventhubs/v2 v2.0.2 does not stop its token renewals.
@@ -50,6 +52,7 @@ type benchmarkCase struct {
 }
 
 var cases = []benchmarkCase{
+	{"processor", benchProcessor},
 	{"groups", benchGroups},
 	{"scale", benchScale},
 	{"largest", benchLargest},

@@ -60,6 +60,9 @@ type figure struct {
 	Tenure   float64  `json:"tenure"`
 	Baseline *float64 `json:"baseline,omitempty"`
 
+	// BaselineName is set if the case chooses the best of several baselines.
+	BaselineName string `json:"baseline_name,omitempty"`
+
 	// Ratio is above 1 if Tenure is better, and 0 if there is none. Range holds the lowest and the highest ratio, if
 	// there were several.
 	Ratio float64    `json:"ratio,omitzero"`

@@ -1,6 +1,7 @@
 package compare_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -98,7 +99,13 @@ func (r results) render() (string, error) {
 		return ours, err
 	}
 
-	functions := template.FuncMap{"cell": cell, "cells": cells, "across": across}
+	// named returns the cells, followed by the name of the baseline.
+	named := func(caseName, name, unit string) (string, error) {
+		all, err := cells(caseName, name, unit)
+		return all + " | " + cmp.Or(r[caseName].Figures[name].BaselineName, "–"), err
+	}
+
+	functions := template.FuncMap{"cell": cell, "cells": cells, "named": named, "across": across}
 	layout, err := template.New(pageTemplate).Funcs(functions).ParseFiles(pageTemplate)
 	if err != nil {
 		return "", err

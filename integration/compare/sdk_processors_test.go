@@ -3,6 +3,7 @@ package compare_test
 import (
 	"context"
 	"fmt"
+	"iter"
 	"sync"
 	"testing"
 	"time"
@@ -83,13 +84,13 @@ func (p *processors) add(n int) {
 	}
 }
 
-func nextPartitions(
-	ctx context.Context, processor *azeventhubs.Processor,
-) func(yield func(*azeventhubs.ProcessorPartitionClient) bool) {
-	return func(yield func(*azeventhubs.ProcessorPartitionClient) bool) {
+// nextPartitions yields a Processor's clients until ctx is canceled or the Processor has stopped.
+func nextPartitions[C anyPartitionClient](ctx context.Context, processor anyProcessor[C]) iter.Seq[C] {
+	return func(yield func(C) bool) {
+		var none C
 		for {
 			partition := processor.NextPartitionClient(ctx)
-			if partition == nil || !yield(partition) {
+			if partition == none || !yield(partition) {
 				return
 			}
 		}
