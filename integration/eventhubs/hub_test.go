@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -168,7 +169,7 @@ type program struct {
 	handle func(ctx context.Context, event hubEvent) error
 }
 
-// runningConsumer is a consumer that join or startProcessor started.
+// runningConsumer is a consumer that join, joinProcessor or startProcessor started.
 type runningConsumer struct {
 	name string
 	stop func() // stops the consumer and waits for it
@@ -184,15 +185,9 @@ func (s *hubTest) join(name string, p program) *runningConsumer {
 		p.retries = &quickRetries
 	}
 	p.options.OnEvent = s.recordEvents(name, p.options.OnEvent)
-	logger := zaptest.NewLogger(s.t).Named(name)
-	if also := p.log; also != nil {
-		logger = logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-			return zapcore.NewTee(core, also)
-		}))
-	}
 	p.options.OwnerID = name
 	p.options.LeaseTTL = cmp.Or(p.options.LeaseTTL, lastingTTL)
-	p.options.Logger = logger
+	p.options.Logger = s.logger(name, p.log)
 	if p.opened == nil {
 		p.stream.Client = azeventhubs.ConsumerClientOptions{InstanceID: name, RetryOptions: *p.retries}
 		p.opened = s.openStream(s.connectionString(), p.stream)
@@ -219,6 +214,16 @@ func (s *hubTest) join(name string, p program) *runningConsumer {
 	})}
 	s.t.Cleanup(a.stop)
 	return a
+}
+
+// logger returns a member's logger, which writes to the test's log, and to also unless that is nil.
+func (s *hubTest) logger(name string, also zapcore.Core) *zap.Logger {
+	logger := zaptest.NewLogger(s.t).Named(name)
+	if also == nil {
+		return logger
+	}
+
+	return logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core { return zapcore.NewTee(core, also) }))
 }
 
 // handler returns a handler that records events, and marks them as late if the context was canceled before.
@@ -358,6 +363,20 @@ func (s *hubTest) requireNoneLost() (repeated int) {
 		}
 	}
 	return repeated
+}
+
+// requireNoneLostInAnyOrder is requireNoneLost for processes. They have a pipe each, so their lines may have been read
+// in any order.
+func (s *hubTest) requireNoneLostInAnyOrder() (repeated int) {
+	s.t.Helper()
+
+	s.mu.Lock()
+	for _, handled := range s.handled {
+		slices.SortFunc(handled, func(a, b handledEvent) int { return cmp.Compare(a.sequence, b.sequence) })
+	}
+	s.mu.Unlock()
+
+	return s.requireNoneLost()
 }
 
 // epochs returns the owner level of each partition's receiver.

@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
@@ -145,36 +147,11 @@ func (s *hubTest) startProcessorWith(name string, endpoints []string, leaseTTL t
 		&etcdstore.CheckpointStoreOptions{LeaseTTL: leaseTTL})
 	require.NoError(s.t, err)
 
-	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), sdkadapter.New(store),
-		&azeventhubs.ProcessorOptions{
-			UpdateInterval:        500 * time.Millisecond,
-			LoadBalancingStrategy: azeventhubs.ProcessorStrategyGreedy,
-			StartPositions:        fromEarliest,
-		})
-	require.NoError(s.t, err)
-
-	// The Processor balances in one goroutine, and the program starts a reader for each partition that it claims.
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() {
-		if err := processor.Run(ctx); err != nil {
-			s.t.Errorf("%s's processor ended with: %v", name, err)
-		}
-	})
-	running.Go(func() {
-		for {
-			partition := processor.NextPartitionClient(ctx)
-			if partition == nil {
-				return
-			}
-			running.Go(func() { s.readPartition(ctx, name, partition) })
-		}
-	})
+	processor := s.startProcessorOn(name, sdkadapter.New(store))
 
 	// Closing the store releases the partitions.
 	stop := sync.OnceFunc(func() {
-		cancel()
-		running.Wait()
+		processor.stop()
 
 		closing, cancel := context.WithTimeout(context.Background(), awaitTimeout)
 		defer cancel()
@@ -187,8 +164,59 @@ func (s *hubTest) startProcessorWith(name string, endpoints []string, leaseTTL t
 	return &runningConsumer{name: name, stop: stop}
 }
 
+// startProcessorOn is startProcessor with any checkpoint store.
+func (s *hubTest) startProcessorOn(name string, store azeventhubs.CheckpointStore) *runningConsumer {
+	s.t.Helper()
+
+	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), store, &azeventhubs.ProcessorOptions{
+		UpdateInterval:        500 * time.Millisecond,
+		LoadBalancingStrategy: azeventhubs.ProcessorStrategyGreedy,
+		StartPositions:        fromEarliest,
+	})
+	require.NoError(s.t, err)
+
+	return runProcessor(s, name, processor.Run, processor.NextPartitionClient)
+}
+
+// partitionClient has the methods that the SDK's client of a partition shares with that of package sdkadapter.
+type partitionClient interface {
+	PartitionID() string
+	ReceiveEvents(ctx context.Context, count int, options *azeventhubs.ReceiveEventsOptions) ([]hubEvent, error)
+	UpdateCheckpoint(ctx context.Context, event hubEvent, options *azeventhubs.UpdateCheckpointOptions) error
+	Close(ctx context.Context) error
+}
+
+// runProcessor runs the loop of a typical program on the methods of either kind of Processor.
+func runProcessor[Client interface {
+	comparable
+	partitionClient
+}](s *hubTest, name string, run func(context.Context) error, next func(context.Context) Client) *runningConsumer {
+	// The Processor balances in one goroutine, and the program starts a reader for each partition that it claims.
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := run(ctx); err != nil {
+			s.t.Errorf("%s's processor ended with: %v", name, err)
+		}
+	})
+	running.Go(func() {
+		var none Client
+		for partition := next(ctx); partition != none; partition = next(ctx) {
+			running.Go(func() { s.readPartition(ctx, name, partition) })
+		}
+	})
+
+	stop := sync.OnceFunc(func() {
+		cancel()
+		running.Wait()
+	})
+	s.t.Cleanup(stop)
+
+	return &runningConsumer{name: name, stop: stop}
+}
+
 // readPartition handles batches of events and checkpoints each, until the partition is lost or ctx is canceled.
-func (s *hubTest) readPartition(ctx context.Context, name string, partition *azeventhubs.ProcessorPartitionClient) {
+func (s *hubTest) readPartition(ctx context.Context, name string, partition partitionClient) {
 	defer func() { _ = partition.Close(context.Background()) }() // fails if the link is lost
 
 	for {
@@ -212,7 +240,7 @@ func (s *hubTest) readPartition(ctx context.Context, name string, partition *aze
 		cancel()
 
 		switch {
-		case errors.Is(err, tenure.ErrOwnershipLost):
+		case errors.Is(err, tenure.ErrOwnershipLost), isRejectedByGateway(err):
 			s.recordRejection(name)
 			return
 		case err != nil && !errors.Is(err, tenure.ErrCheckpointConflict):
@@ -222,7 +250,14 @@ func (s *hubTest) readPartition(ctx context.Context, name string, partition *aze
 	}
 }
 
-// recordRejection records that the store has rejected a Processor's checkpoint. Processors have no other events.
+// isRejectedByGateway reports whether the gateway has rejected the checkpoint of a former owner.
+func isRejectedByGateway(err error) bool {
+	response, ok := errors.AsType[*azcore.ResponseError](err)
+	return ok && response.StatusCode == http.StatusPreconditionFailed
+}
+
+// recordRejection records that the store has rejected a Processor's checkpoint. The SDK's Processors have no other
+// events.
 func (s *hubTest) recordRejection(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -5,7 +5,6 @@ package eventhubs_test
 import (
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -14,12 +13,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/testkit"
-	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
-	"github.com/tenure-go/tenure/integration/testkit/harness"
 )
 
 var buildProcessor = sync.OnceValues(func() (string, error) { return build.Command("examples/processor") })
@@ -47,15 +43,12 @@ func TestProcessorExample_KeepsPartitionUntilLastCheckpoint(t *testing.T) {
 	t.Parallel()
 	program, err := buildProcessor()
 	require.NoError(t, err)
-	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 2, BodySize: 200_000})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, BodySize: 200_000})
+	s.hub.Append("0", 1)
 
-	store, err := etcdstore.NewCheckpointStore(t.Context(), etcdtest.NewClient(t, s.etcd), nil)
-	require.NoError(t, err)
-	defer func() { require.NoError(t, store.Close(t.Context())) }()
-
-	// The program blocks in its first event, which is larger than a pipe holds.
+	// The program blocks in the event of partition 0, which is larger than a pipe holds. Partition 1 is idle.
 	cmd := testkit.CommandContext(t.Context(), program)
-	cmd.Env = append(os.Environ(),
+	cmd.Env = append(os.Environ(), "TENURE_OWNER_ID=a", "TENURE_TTL=120s", "TENURE_DRAIN_TIMEOUT=120s",
 		"EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString(), "TENURE_ENDPOINTS="+strings.Join(s.etcd, ","))
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -63,21 +56,21 @@ func TestProcessorExample_KeepsPartitionUntilLastCheckpoint(t *testing.T) {
 	_, err = stdout.Read(make([]byte, 1))
 	require.NoError(t, err)
 
-	// After SIGTERM, the process still owns the partition.
+	owners := s.ownersInEtcd()
+	require.Eventually(t, func() bool { return len(owners()) == 2 }, awaitTimeout, 20*time.Millisecond)
+
+	// SIGTERM drains both partitions, but the process releases only the idle one.
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
-	require.Never(t, func() bool {
-		listed, err := store.ListOwnership(t.Context(), s.group())
-		return err == nil && (len(listed) != 1 || listed[0].OwnerID == "")
-	}, 2*time.Second, 100*time.Millisecond, "the partition was given up")
+	require.Eventually(t, func() bool { return owners()["1"] == "" }, awaitTimeout, 20*time.Millisecond)
+	require.Equal(t, map[string]string{"0": "a"}, owners())
 
 	// Once its output is read, the program stores the checkpoint, and exits.
 	_, err = io.Copy(io.Discard, stdout)
 	require.NoError(t, err)
 	require.NoError(t, cmd.Wait())
 
-	checkpoints, err := store.ListCheckpoints(t.Context(), s.group())
-	require.NoError(t, err)
-	require.Len(t, checkpoints, 1)
+	require.Empty(t, owners())
+	require.Equal(t, int64(0), s.checkpoint().Position.SequenceNumber())
 }
 
 // These are the steps of docs/go/processor.md.
@@ -94,21 +87,11 @@ func TestProcessorExample_SurvivesJoinAndCrash(t *testing.T) {
 	second := s.runExample(program, "second")
 	s.awaitShares(map[string]int{"first": 2, "second": 2})
 
-	// It is killed. The first process has closed the readers that it lost, so its Processor can open them again.
+	// It is killed. The first process gets its partitions back once the lease has expired.
 	second.kill()
 	s.awaitShares(map[string]int{"first": 4})
 	s.awaitAll()
 	first.stop()
 
-	// No event is missing. The processes have a pipe each, so their lines may have been read in any order.
-	for partition, handled := range s.handled {
-		var numbers []int64
-		for _, h := range handled {
-			numbers = append(numbers, h.sequence)
-		}
-
-		slices.Sort(numbers)
-		numbers = slices.Compact(numbers)
-		require.Equal(t, harness.NumbersBelow(len(numbers)), numbers, "partition %s", partition)
-	}
+	s.requireNoneLostInAnyOrder()
 }
