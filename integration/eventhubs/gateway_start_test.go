@@ -4,6 +4,7 @@ package eventhubs_test
 
 import (
 	"bufio"
+	"io"
 	"os"
 	"os/exec"
 	"strconv"
@@ -26,6 +27,7 @@ type startingGateway struct {
 	test    *hubTest
 	process *exec.Cmd
 	store   *checkpoints.BlobStore
+	log     *testkit.Output
 }
 
 func (s *hubTest) gatewayStartingAt(start string) *startingGateway {
@@ -34,7 +36,8 @@ func (s *hubTest) gatewayStartingAt(start string) *startingGateway {
 		"--endpoints", strings.Join(s.etcd, ","),
 		"--ttl", "60s", "--start", start, "--", "sh", "-c", "echo $AZURE_STORAGE_CONNECTION_STRING; exec sleep 600")
 	process.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
-	process.Stderr = s.t.Output()
+	log := new(testkit.Output)
+	process.Stderr = io.MultiWriter(s.t.Output(), log)
 	stdout, err := process.StdoutPipe()
 	require.NoError(s.t, err)
 	require.NoError(s.t, process.Start())
@@ -47,7 +50,7 @@ func (s *hubTest) gatewayStartingAt(start string) *startingGateway {
 	store, err := checkpoints.NewBlobStore(blobs, nil)
 	require.NoError(s.t, err)
 
-	return &startingGateway{test: s, process: process, store: store}
+	return &startingGateway{test: s, process: process, store: store, log: log}
 }
 
 // claim claims a partition, and returns the sequence number after which a Processor would start.
@@ -126,4 +129,32 @@ func TestStartLatest_DoesNotApplyToGroupWithCheckpoints(t *testing.T) {
 	s.hub.Grow(2)
 	s.hub.Append("1", 10)
 	require.EqualValues(t, -1, s.gatewayStartingAt("latest").claim("1"))
+}
+
+// A wrong prefix or a forgotten import looks like a new group. Only the warning shows that events were passed over.
+func TestStartLatest_WarnsOnceIfItPassesOverEvents(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, hubsim.Options{Partitions: 3, Events: 30})
+
+	first := s.gatewayStartingAt("latest")
+	first.claim("0")
+	first.claim("1")
+	first.stop()
+	require.Equal(t, 1, strings.Count(first.log.String(), passesOverEvents))
+
+	// The group has started, so the next gateway passes over nothing.
+	second := s.gatewayStartingAt("latest")
+	second.claim("2")
+	second.stop()
+	require.NotContains(t, second.log.String(), passesOverEvents)
+}
+
+func TestStartLatest_DoesNotWarnIfHubIsEmpty(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, hubsim.Options{Partitions: 2})
+
+	gateway := s.gatewayStartingAt("latest")
+	require.EqualValues(t, -1, gateway.claim("0"))
+	gateway.stop()
+	require.NotContains(t, gateway.log.String(), passesOverEvents)
 }
