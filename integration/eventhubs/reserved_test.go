@@ -159,7 +159,9 @@ func TestReservedHub_Scenarios(t *testing.T) {
 		{"peek and reset find positions", testPeekAndReset},
 		{"a higher owner level takes the link", testStolenLink},
 		{"planned moves repeat nothing", testPlannedMoves},
-		{"a Processor shares the group", testSharedWithProcessor},
+		{"the SDK's Processor shares the group", testSharedWithProcessor},
+		{"NewProcessor resumes at the latest position of its first run", testNewProcessorResumes},
+		{"planned moves of NewProcessor repeat nothing", testNewProcessorMoves},
 	} {
 		t.Run(scenario.name, func(t *testing.T) {
 			s := newTestWithoutHub(t)
@@ -293,4 +295,44 @@ func testSharedWithProcessor(t *testing.T, s *hubTest, hub *reservedHub) {
 	hub.awaitAll(s)
 	x.stop()
 	t.Logf("%d events were repeated", s.requireNoneLost())
+}
+
+func testNewProcessorResumes(t *testing.T, s *hubTest, hub *reservedHub) {
+	t.Helper()
+	last := hub.last(t, "0")
+
+	// A new group stores the latest position, and stops before any event arrives.
+	s.openProcessor("a", processorProgram{starts: fromLatest}).stop()
+	require.NoError(t, hub.send(t.Context(), 2))
+
+	// The next run continues at that position, and the one after it at a checkpoint of the program.
+	b := s.openProcessor("b", processorProgram{starts: fromLatest})
+	require.Equal(t, last+1, b.handleNext("0"))
+	b.stop()
+
+	c := s.openProcessor("c", processorProgram{starts: fromLatest})
+	require.Equal(t, last+2, c.handleNext("0"))
+}
+
+func testNewProcessorMoves(t *testing.T, s *hubTest, hub *reservedHub) {
+	t.Helper()
+	stopSending := hub.keepSending(t)
+
+	// Partitions move from one Processor to another, and on to a consumer.
+	a := s.joinProcessor("a", processorProgram{starts: fromEarliest})
+	s.awaitShares(map[string]int{"a": 4})
+	b := s.joinProcessor("b", processorProgram{starts: fromEarliest})
+	s.awaitShares(map[string]int{"a": 2, "b": 2})
+	c := s.join("c", program{})
+	a.stop()
+	s.awaitShares(map[string]int{"b": 2, "c": 2})
+
+	// They return to a Processor.
+	c.stop()
+	s.awaitShares(map[string]int{"b": 4})
+
+	stopSending()
+	hub.awaitAll(s)
+	b.stop()
+	s.requireOnceInOrder()
 }
