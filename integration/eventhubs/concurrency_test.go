@@ -147,12 +147,7 @@ func TestKeyOrder_HoldsWhileOneKeyFails(t *testing.T) {
 // random, and random keys fail for a while. No event is lost, and each key's events are in order.
 func TestKeyOrder_HoldsUnderChaos(t *testing.T) {
 	t.Parallel()
-	lasts := 20 * time.Second
-	if set := os.Getenv("TENURE_CHAOS"); set != "" {
-		var err error
-		lasts, err = time.ParseDuration(set)
-		require.NoError(t, err)
-	}
+	lasts := chaosDuration(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed) // It determines the faults, but not what the processes do meanwhile.
 	random := rand.New(rand.NewPCG(seed, 1))

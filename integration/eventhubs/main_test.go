@@ -20,11 +20,19 @@ const awaitTimeout = child.Timeout
 
 func TestMain(m *testing.M) {
 	if failing := os.Getenv(keysEnv); failing != "" {
-		if err := runKeyConsumer(failing); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		os.Exit(0)
+		exitWith(runKeyConsumer(failing))
+	}
+	if os.Getenv(processorEnv) != "" {
+		exitWith(runReportingProcessor())
 	}
 	os.Exit(etcdtest.Run(m, goleak.IgnoreTopFunction(hubsim.LeakedBySDK)))
+}
+
+// exitWith ends a test binary that has acted as a user's program.
+func exitWith(err error) {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
 }
