@@ -11,5 +11,6 @@
 //
 // The tests of mixed fleets run the baseline and this tree in one group. They need the tag "integration".
 //
-// Both kinds run the same user's program, package program, in separate processes.
+// Both kinds run the same user's program, package program, in separate processes. Only the test of Processors runs each
+// version's examples/processor instead, on the simulated hub.
 package upgrade

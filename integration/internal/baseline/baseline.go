@@ -103,6 +103,19 @@ func Command(tb testing.TB) string {
 	return command.path
 }
 
+// Example builds a program in the baseline's folder "examples", and returns its path.
+func Example(tb testing.TB, name string) string {
+	tb.Helper()
+
+	source := Source(tb)
+	path, err := build.InBin(filepath.Join("baseline", Commit(tb), "example-"+name), func(_, binary string) error {
+		return execute("go", "build", "-C", source, "-buildvcs=false", "-o", binary, "./examples/"+name)
+	})
+	require.NoError(tb, err)
+
+	return path
+}
+
 // execute runs a program. If that fails, the error includes its output.
 func execute(program string, args ...string) error {
 	run := testkit.Command(program, args...)
