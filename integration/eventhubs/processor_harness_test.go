@@ -73,6 +73,7 @@ func (s *hubTest) joinProcessor(name string, p processorProgram) *runningConsume
 type openedProcessor struct {
 	t          *testing.T
 	partitions map[string]*sdkadapter.PartitionClient
+	cancel     func() // cancels the context of Run
 	stop       func() // closes the clients, and waits for Run
 }
 
@@ -109,7 +110,7 @@ func (s *hubTest) openProcessor(name string, p processorProgram) *openedProcesso
 		partitions[partition.PartitionID()] = partition
 	}
 
-	return &openedProcessor{t: t, partitions: partitions, stop: stop}
+	return &openedProcessor{t: t, partitions: partitions, cancel: cancel, stop: stop}
 }
 
 // handleNext checkpoints a partition's next event, and returns its sequence number.

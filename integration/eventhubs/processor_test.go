@@ -327,3 +327,38 @@ func TestNewProcessor_HealsItsGroup(t *testing.T) {
 	after := s.openProcessor("b", processorProgram{starts: fromLatest})
 	require.EqualValues(t, 11, after.handleNext("0"))
 }
+
+// A program that waits in UpdateCheckpoint does the right thing. The advice to close its client would blame it for an
+// outage of etcd, and following it would repeat the batch.
+func TestNewProcessor_DoesNotBlameProgramThatWaitsForCheckpoint(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 2})
+	link := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
+
+	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
+	defer cancel()
+
+	core, logs := observer.New(zap.WarnLevel)
+	p := s.openProcessor("a", processorProgram{
+		starts: fromEarliest, endpoints: []string{"http://" + link.Addr()}, log: core,
+	})
+	events, err := p.partitions["0"].ReceiveEvents(ctx, 1, nil)
+	require.NoError(t, err)
+
+	// etcd stops responding, so the checkpoint of partition 0 waits. The program neglects partition 1.
+	link.Silence()
+	stored := make(chan error, 1)
+	go func() { stored <- p.partitions["0"].UpdateCheckpoint(ctx, events[0], nil) }()
+
+	// Both partitions drain. The warning about partition 1 shows that the Processor's patience is over.
+	p.cancel()
+	warnings := func(partition string) int {
+		return logs.FilterMessageSnippet("program closes").FilterField(zap.String("partition", partition)).Len()
+	}
+	require.Eventually(t, func() bool { return warnings("1") > 0 }, awaitTimeout, 20*time.Millisecond)
+
+	link.Heal(faultproxy.DeliverHeld)
+	require.NoError(t, <-stored)
+	p.stop()
+	require.Zero(t, warnings("0"))
+}
