@@ -78,6 +78,13 @@ func (c *PartitionClient) want(at tenure.Position) *checkpoint {
 	return c.pending
 }
 
+func (c *PartitionClient) hasPending() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return c.pending != nil
+}
+
 // rejection returns the error of a checkpoint whose client has ended.
 func (c *PartitionClient) rejection(wanted *checkpoint) error {
 	c.mu.Lock()

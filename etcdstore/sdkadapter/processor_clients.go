@@ -182,7 +182,8 @@ func (all *clients) serve(ctx context.Context, run *driver.Run, client *Partitio
 }
 
 // stopAtDrain stops a client when its partition drains, and says so if the program then keeps it waiting for nothing.
-// If the program has a batch, its workTimer decides when that has taken too long.
+// If the program has a batch, its workTimer decides when that has taken too long. If it waits for a checkpoint, it is
+// not to blame.
 func stopAtDrain(ctx context.Context, run *driver.Run, client *PartitionClient) {
 	select {
 	case <-ctx.Done():
@@ -205,7 +206,7 @@ func stopAtDrain(ctx context.Context, run *driver.Run, client *PartitionClient) 
 		return
 	}
 
-	if !client.currentBatch().isOpen {
+	if !client.currentBatch().isOpen && !client.hasPending() {
 		run.Log.Warn("waiting until the program closes the partition's client",
 			zap.String("partition", run.ID), zap.String("reason", why.Error()),
 			zap.String("remedy", "close the client as soon as ReceiveEvents fails, and not only after Run has returned"))
