@@ -28,6 +28,21 @@ func TestReceiveEvents_ReturnsWhatItHasAtDeadline(t *testing.T) {
 	})
 }
 
+// The race detector finds it if the reader still looks at a batch.
+func TestReceiveEvents_GivesBatchToProgram(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(20)
+		client := s.start("alice").next()
+
+		events, err := client.ReceiveEvents(s.within(patience), 10, nil)
+		require.NoError(t, err)
+		*events[9] = azeventhubs.ReceivedEventData{}
+		clear(events)
+
+		s.receive(client, 10, 19)
+	})
+}
+
 func TestPartitionClient_RejectsInvalidArguments(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		client := s.start("alice").next()

@@ -178,11 +178,11 @@ func (r *reader) respond(
 
 	rest, err := receiveRest(ctx, l, call)
 	events := slices.Concat([]*azeventhubs.ReceivedEventData{first}, r.unhandled(ctx, filter, rest))
-	call.result <- result{events: events, handler: r.handler}
 
-	// The client refuses a result only if this reader is about to stop.
+	// The client refuses a result only if this reader is about to stop. Once it is sent, the program may change it.
 	r.after = r.client.positionOf(events[len(events)-1])
 	r.start = hublink.StartAfter(r.after)
+	call.result <- result{events: events, handler: r.handler}
 
 	return err
 }
