@@ -136,8 +136,11 @@ func awaitClosed(ctx context.Context, run *driver.Run, previous *PartitionClient
 // It is normally that of the source's latest query, which saves a takeover a round trip. If the hub has been recreated
 // since, the client's checkpoints count as the old hub's, and the next query makes the partition start over.
 func (all *clients) generationFor(ctx context.Context, run *driver.Run) (string, error) {
-	stored := run.Stored().Position
-	if generation := all.hub.Generation(); !areOtherHubs(stored.Generation(), generation) {
+	stored := run.Stored()
+	generation := all.hub.Generation()
+
+	lacksGeneration := stored.Generation() == "" && generation != "" && !stored.IsZero()
+	if !lacksGeneration && !areOtherHubs(stored.Generation(), generation) {
 		return generation, nil
 	}
 
@@ -146,8 +149,15 @@ func (all *clients) generationFor(ctx context.Context, run *driver.Run) (string,
 		return "", err
 	}
 
-	generation := all.hub.Generation()
-	if areOtherHubs(stored.Generation(), generation) {
+	generation = all.hub.Generation()
+
+	switch {
+	case lacksGeneration:
+		// It was imported, for example. If the hub were recreated before the program's first checkpoint, this one would
+		// pass for the new hub's, and skip its first events.
+		stored.Position = stored.WithGeneration(generation)
+		return generation, run.Flush(func() driver.Progress { return stored })
+	case areOtherHubs(stored.Generation(), generation):
 		loglimit.Off(run.Log).Warn("partition was recreated, starting at its first event", zap.String("partition", run.ID),
 			zap.String("checkpoint_of", stored.Generation()), zap.String("generation", generation),
 			zap.Int64("checkpoint", stored.SequenceNumber()))

@@ -119,6 +119,22 @@ func TestRun_ReadsRecreatedHubFromItsFirstEvent(t *testing.T) {
 	})
 }
 
+func TestRun_NoticesRecreatedHubBeforeFirstCheckpoint(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		// An import from Blob storage names no hub.
+		s.hub.add(10)
+		s.rewrite(tenure.At(9).WithOffset("90"), tenure.CheckpointState{})
+
+		alice := s.start("alice")
+		s.close(alice.next())
+		require.NoError(t, alice.Close(s.within(patience)))
+
+		s.hub.recreate(1)
+		s.hub.add(20)
+		s.receive(s.start("bob").next(), 0, 19)
+	})
+}
+
 func TestRun_TrustsCheckpointOfHubThatItHasNotSeenYet(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		// Bob knows only the old hub.
