@@ -272,13 +272,18 @@ func (c *PartitionClient) outcome() (reopenAt time.Time, linkErr error) {
 }
 
 // resume moves the client to a new run. It reports false if the client has ended, or if another owner or an operator
-// has changed the checkpoint since the previous run.
+// has written the checkpoint since the previous run.
 func (c *PartitionClient) resume(run *driver.Run) bool {
 	found := run.Stored()
 
 	c.mu.Lock()
-	isUnchanged := found == c.run.Stored() || found == c.sent
-	canResume := isUnchanged && c.storing.Err() == nil
+	isExpected := found == c.run.Stored() || found == c.sent
+
+	// An operator who writes the same position again wants the events after it repeated.
+	isOwn := run.Found.OwnerID == run.Ownership.OwnerID
+	isRewritten := !isOwn && !run.Found.LastModifiedTime.Equal(c.run.Found.LastModifiedTime)
+
+	canResume := isExpected && !isRewritten && c.storing.Err() == nil
 	if canResume {
 		c.run = run
 		c.sent = found

@@ -278,7 +278,7 @@ func TestControls_PauseResetAndResume(t *testing.T) {
 	})
 }
 
-func TestControls_ResetToStoredPositionReplaysWhatFollows(t *testing.T) {
+func TestControls_RewriteOfSamePositionReplaysWhatFollows(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		s.hub.add(20)
 		alice := s.start("alice")
@@ -286,11 +286,16 @@ func TestControls_ResetToStoredPositionReplaysWhatFollows(t *testing.T) {
 		s.handle(client, 0, 9)
 		last := s.receive(client, 10, 19)
 
-		s.rewrite(s.read().Checkpoints.Get("0").Position, tenure.CheckpointState{Reset: true})
-		require.ErrorIs(t, client.UpdateCheckpoint(s.within(patience), last, nil), tenure.ErrOwnershipLost)
+		// The first rewrite replaces her own checkpoint, and the second an operator's.
+		for range 2 {
+			elapse(time.Second)
+			s.rewrite(s.read().Checkpoints.Get("0").Position, tenure.CheckpointState{})
+			require.ErrorIs(t, client.UpdateCheckpoint(s.within(patience), last, nil), tenure.ErrOwnershipLost)
+			s.close(client)
 
-		s.close(client)
-		s.receive(alice.next(), 10, 19)
+			client = alice.next()
+			s.receive(client, 10, 19)
+		}
 	})
 }
 
