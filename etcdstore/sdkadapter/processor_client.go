@@ -53,7 +53,7 @@ type PartitionClient struct {
 	pending  *checkpoint               // is yet to be stored; may be nil
 	sent     driver.Progress           // the run's latest write, whose outcome may be unknown, or else its start
 	linkErr  error                     // why a link has stopped the client; may be nil
-	reopenAt time.Time                 // when the next client is due, if the program has closed this one unasked
+	reopenAt time.Time                 // what follows a closed client waits until then, see outcome
 }
 
 // newPartitionClient returns a client that continues after the run's checkpoint, in a generation of the hub.
@@ -248,12 +248,18 @@ func (c *PartitionClient) Close(context.Context) error {
 // move stops the client, because its partition moves or restarts.
 func (c *PartitionClient) move() { c.stop(c.settings.moveErr) }
 
-// fail stops the client because of its link. The program gets programErr, and the run fails with linkErr.
+// lossDelay is how long the member may need to learn that it has lost a partition whose link was taken. "tenure
+// checkpoint reset --force" takes the link just before the partition, which is no failure.
+const lossDelay = 2 * time.Second
+
+// fail stops the client because of its link. The program gets programErr, and the run fails with linkErr, unless it
+// ends anyway within lossDelay.
 func (c *PartitionClient) fail(programErr, linkErr error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	c.linkErr = linkErr
+	c.reopenAt = time.Now().Add(lossDelay)
 	c.stop(programErr)
 }
 
@@ -263,7 +269,7 @@ func (c *PartitionClient) end(reason error) {
 	c.stopStoring(reason)
 }
 
-// outcome returns what follows a client that is closed: the failure of the run, or else another client at reopenAt.
+// outcome returns what follows a client that is closed, and when: the failure of the run, or else another client.
 func (c *PartitionClient) outcome() (reopenAt time.Time, linkErr error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -419,6 +419,26 @@ func TestLink_TakenByAnotherReaderEndsClient(t *testing.T) {
 	})
 }
 
+func TestLink_TakenByResetIsNoFailure(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(10)
+		alice := s.start("alice")
+		client := alice.next()
+		s.handle(client, 0, 9)
+
+		// The command reads the event that it resets to, and then writes the checkpoint.
+		s.hub.refuse(errStolen)
+		s.requireMoved(client)
+		s.close(client)
+		s.hub.refuse(nil)
+		elapse(time.Second)
+		s.rewrite(tenure.At(4), tenure.CheckpointState{Reset: true})
+
+		s.receive(alice.next(), 5, 9)
+		require.False(t, alice.hasLogged("handler failed"))
+	})
+}
+
 func TestLink_RejectedCredentialsReachProgramThatHasRead(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		s.hub.add(10)

@@ -188,6 +188,10 @@ func (all *clients) serve(ctx context.Context, run *driver.Run, client *Partitio
 		client.end(errTooLate)
 	}
 
+	if ctx.Err() != nil {
+		return nil //nolint:nilerr // The member knows why the run has ended.
+	}
+
 	return linkErr
 }
 
