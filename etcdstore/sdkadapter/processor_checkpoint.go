@@ -70,6 +70,7 @@ func (c *PartitionClient) want(at tenure.Position) *checkpoint {
 
 	if at == c.received {
 		c.batch = batch{}
+		c.finished = at
 	}
 
 	c.pending = &checkpoint{at: at, stored: make(chan struct{})}
@@ -148,12 +149,14 @@ func (c *PartitionClient) endWrite(wanted *checkpoint, err error) {
 
 // storeUntil stores the program's checkpoints until done is closed, and then the last one. It reports false if the run
 // is over.
-func (c *PartitionClient) storeUntil(run *driver.Run, done <-chan struct{}) bool {
+func (c *PartitionClient) storeUntil(run *driver.Run, done <-chan struct{}, failures *programFailures) bool {
 	for {
 		// This is read first, so that a checkpoint that precedes it is not missed.
 		isLast := isDone(done)
 
 		c.storePending(run)
+		failures.check(c)
+
 		if run.Owned.Err() != nil || isLast {
 			return run.Owned.Err() == nil
 		}

@@ -49,6 +49,7 @@ type PartitionClient struct {
 	run      *driver.Run               // the latest run, which may be over
 	start    azeventhubs.StartPosition // of the next run's link
 	received tenure.Position           // the last event that the program has got; zero if there is none
+	finished tenure.Position           // the last event of the latest batch that it is done with; zero if there is none
 	batch    batch                     // zero once the program is done with it
 	pending  *checkpoint               // is yet to be stored; may be nil
 	sent     driver.Progress           // the run's latest write, whose outcome may be unknown, or else its start
@@ -206,8 +207,16 @@ func (c *PartitionClient) finishBatch() (_ *driver.Run, hadBatch bool) {
 
 	hadBatch = c.batch.isOpen
 	c.batch = batch{}
+	c.finished = c.received
 
 	return c.run, hadBatch
+}
+
+func (c *PartitionClient) finishedUpTo() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return c.finished.SequenceNumber()
 }
 
 func (c *PartitionClient) currentBatch() batch {

@@ -63,6 +63,7 @@ func newClients(h hub, s *settings) *clients {
 func (all *clients) handle(ctx context.Context, run *driver.Run) error {
 	client := all.of(run.ID)
 	isResumed := client != nil && client.resume(run)
+	failures := &programFailures{run: run}
 
 	for {
 		if !isResumed {
@@ -72,8 +73,15 @@ func (all *clients) handle(ctx context.Context, run *driver.Run) error {
 			}
 		}
 
-		if err := all.serve(ctx, run, client); err != nil || ctx.Err() != nil {
+		if err := all.serve(ctx, run, client, failures); err != nil || ctx.Err() != nil {
 			return err
+		}
+
+		// If the client was stopped instead, the hub is a new one, in which the numbers start over.
+		if errors.Is(context.Cause(client.reading), errClosed) {
+			failures.add(client)
+		} else {
+			failures.forget()
 		}
 
 		isResumed = false
@@ -167,12 +175,12 @@ func (all *clients) generationFor(ctx context.Context, run *driver.Run) (string,
 }
 
 // serve gives a client its events, and stores its checkpoints, until the run is over or another client is due.
-func (all *clients) serve(ctx context.Context, run *driver.Run, client *PartitionClient) error {
+func (all *clients) serve(ctx context.Context, run *driver.Run, client *PartitionClient, failures *programFailures) error {
 	all.start(newReader(ctx, run, client, all).read)
 	all.start(func() { stopAtDrain(ctx, run, client) })
 
 	// A drain does not end this wait. The program may be handling a batch, or saving its state.
-	if !client.storeUntil(run, client.closed) {
+	if !client.storeUntil(run, client.closed, failures) {
 		all.endIfLate(run, client)
 		awaitBatch(run, client)
 
@@ -184,7 +192,7 @@ func (all *clients) serve(ctx context.Context, run *driver.Run, client *Partitio
 	waiting, cancel := context.WithDeadline(ctx, reopenAt)
 	defer cancel()
 
-	if client.storeUntil(run, waiting.Done()) {
+	if client.storeUntil(run, waiting.Done(), failures) {
 		client.end(errTooLate)
 	}
 

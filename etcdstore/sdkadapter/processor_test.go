@@ -398,6 +398,45 @@ func TestStallLimit_EndsClientOfHungProgram(t *testing.T) {
 	})
 }
 
+func TestFailure_IsPublishedUntilProgramGetsPastItsBatch(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(100)
+		alice := s.start("alice")
+
+		// The program always fails in its second batch.
+		for range 3 {
+			client := alice.next()
+			s.receive(client, 0, 9)
+			s.receive(client, 10, 19)
+			s.close(client)
+		}
+
+		client := alice.next()
+		s.handle(client, 0, 9)
+		elapse(time.Second)
+		require.Equal(t, errAbandoned.Error(), s.read().Failures["0"].Error)
+
+		s.handle(client, 10, 19)
+		elapse(time.Second)
+		require.Empty(t, s.read().Failures)
+	})
+}
+
+func TestFailure_IsNotCausedByShutdown(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(10)
+		alice := s.start("alice")
+		client := alice.next()
+		s.receive(client, 0, 9)
+
+		// The program stops its readers first, and Run afterwards.
+		s.close(client)
+		elapse(time.Second)
+		require.NoError(t, alice.Close(s.within(patience)))
+		require.Empty(t, alice.logs.All())
+	})
+}
+
 func TestReady_AfterProgramAsksForNextBatch(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		s.hub.add(100)

@@ -9,7 +9,7 @@ func processors() []Defect {
 	const adapter, hubs = "etcdstore/sdkadapter", "integration/eventhubs"
 	return []Defect{
 		{"Processor: a drain does not wait until the program closes its client", []build.Edit{
-			edit(adapter, "processor_clients.go", `client.storeUntil(run, client.closed)`,
+			edit(adapter, "processor_clients.go", `client.storeUntil(run, client.closed, failures)`,
 				`client.storeUntil(run, client.reading.Done())`),
 		}, Finder{hubs, "TestProcessorChaos_DeploysRepeatNothing"}},
 		{"Processor: a client returns events while the lease is in doubt", []build.Edit{
