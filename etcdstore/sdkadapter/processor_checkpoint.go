@@ -9,6 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/redact"
 )
 
 // checkpoint is a call of UpdateCheckpoint. The partition's handler stores it, in this run or in a later one, even if
@@ -91,9 +92,10 @@ func (c *PartitionClient) rejection(wanted *checkpoint) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	// The reason is not wrapped. A program must not take it for the cancellation of its own context.
-	err := fmt.Errorf("%w: checkpoint of partition %s: %s: %w",
-		tenure.ErrOwnershipLost, c.id, context.Cause(c.storing).Error(), c.settings.moveErr)
+	// The reason is not wrapped. A program must not take it for the cancellation of its own context. The text of the
+	// SDK's error is omitted, because it would call even a stall normal.
+	err := fmt.Errorf("%w: checkpoint of partition %s: %s; %w", tenure.ErrOwnershipLost, c.id,
+		context.Cause(c.storing).Error(), redact.Unquoted("close its client instead of exiting", c.settings.moveErr))
 
 	if wanted.isUnknown {
 		return fmt.Errorf("%w: %w", tenure.ErrOutcomeUnknown, err)

@@ -14,6 +14,9 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
+// silenceLimit is how long Adopt waits before it says so.
+const silenceLimit = 5 * time.Second
+
 // Adopt returns a client that uses a program's own SDK client. It waits until Event Hubs responds, for as long as
 // [Client.ShouldRetry] advises.
 //
@@ -23,6 +26,9 @@ import (
 func Adopt(ctx context.Context, sdk *azeventhubs.ConsumerClient, log *zap.Logger) (*Client, error) {
 	c := newClient(sdk, newTransport(nil, endpoint{}), "", "")
 	c.credentials = "the credential of the program's ConsumerClient"
+
+	// With its default options, the SDK retries for most of a minute before it returns an error.
+	defer time.AfterFunc(silenceLimit, func() { log.Warn("waiting for the event hub to respond") }).Stop()
 
 	pauses := retry.NewBackoff(time.Second, 10*time.Second)
 	for {
