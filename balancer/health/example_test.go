@@ -49,7 +49,7 @@ func ExampleHandler() {
 	get("/readyz")
 	// Output:
 	// /healthz 200 ok
-	// /readyz 503 the process has no member yet: it is starting, or waits for etcd or its stream
+	// /readyz 503 the process has no member yet: it is starting, or waits for etcd or a hub
 	// /readyz 503 invoices: the member has not joined its group, or has left it
 	// /readyz 200 ok
 }

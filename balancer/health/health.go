@@ -164,7 +164,7 @@ func (h *Handler) readyz(response http.ResponseWriter, _ *http.Request) {
 	entries, started := h.snapshot()
 	var reasons []error
 	if !started {
-		reasons = append(reasons, errors.New("the process has no member yet: it is starting, or waits for etcd or its stream"))
+		reasons = append(reasons, errors.New("the process has no member yet: it is starting, or waits for etcd or a hub"))
 	}
 
 	for _, e := range entries {

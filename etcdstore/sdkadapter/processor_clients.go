@@ -175,7 +175,9 @@ func (all *clients) generationFor(ctx context.Context, run *driver.Run) (string,
 }
 
 // serve gives a client its events, and stores its checkpoints, until the run is over or another client is due.
-func (all *clients) serve(ctx context.Context, run *driver.Run, client *PartitionClient, failures *programFailures) error {
+func (all *clients) serve(
+	ctx context.Context, run *driver.Run, client *PartitionClient, failures *programFailures,
+) error {
 	all.start(newReader(ctx, run, client, all).read)
 	all.start(func() { stopAtDrain(ctx, run, client) })
 
@@ -196,8 +198,9 @@ func (all *clients) serve(ctx context.Context, run *driver.Run, client *Partitio
 		client.end(errTooLate)
 	}
 
+	// The member knows why the run has ended.
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // The member knows why the run has ended.
+		return nil
 	}
 
 	return linkErr

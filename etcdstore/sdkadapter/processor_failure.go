@@ -10,8 +10,8 @@ import (
 
 var errAbandoned = errors.New("the program has closed its client without finishing a batch: see its own log")
 
-// programFailures counts how often in a row a program has given a batch up, during one run. The program keeps its errors
-// to itself, so without this, a partition whose event always fails would look like a quiet one.
+// programFailures counts how often in a row a program has given a batch up, during one run. The program keeps its
+// errors to itself, so without this, a partition whose event always fails would look like a quiet one.
 //
 // Only the partition's handler uses it.
 type programFailures struct {

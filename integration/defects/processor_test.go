@@ -10,7 +10,7 @@ func processors() []Defect {
 	return []Defect{
 		{"Processor: a drain does not wait until the program closes its client", []build.Edit{
 			edit(adapter, "processor_clients.go", `client.storeUntil(run, client.closed, failures)`,
-				`client.storeUntil(run, client.reading.Done())`),
+				`client.storeUntil(run, client.reading.Done(), failures)`),
 		}, Finder{hubs, "TestProcessorChaos_DeploysRepeatNothing"}},
 		{"Processor: a client returns events while the lease is in doubt", []build.Edit{
 			edit(adapter, "processor_reader.go", `handler: handler,`, `handler: context.WithoutCancel(handler),`),
