@@ -151,13 +151,13 @@ func (c *PartitionClient) endWrite(wanted *checkpoint, err error) {
 
 // storeUntil stores the program's checkpoints until done is closed, and then the last one. It reports false if the run
 // is over.
-func (c *PartitionClient) storeUntil(run *driver.Run, done <-chan struct{}, failures *programFailures) bool {
+func (c *PartitionClient) storeUntil(run *driver.Run, done <-chan struct{}, failures *runFailures) bool {
 	for {
 		// This is read first, so that a checkpoint that precedes it is not missed.
 		isLast := isDone(done)
 
 		c.storePending(run)
-		failures.check(c)
+		failures.checkProgress(c)
 
 		if run.Owned.Err() != nil || isLast {
 			return run.Owned.Err() == nil

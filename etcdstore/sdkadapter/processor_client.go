@@ -29,8 +29,9 @@ type PartitionClient struct {
 
 	// These never change.
 	id         string
-	generation string         // of the hub that it reads
-	handled    []seqset.Range // events after its start that a consumer has handled, or an operator has skipped
+	generation string          // of the hub that it reads
+	after      tenure.Position // the checkpoint when it was created; may be zero
+	handled    []seqset.Range  // events after its start that a consumer has handled, or an operator has skipped
 	settings   *settings
 	requests   chan *request // to the reader of the current run
 	changed    chan struct{} // tells the handler of a pending checkpoint, or the end of a batch
@@ -63,6 +64,7 @@ func newPartitionClient(run *driver.Run, generation string, s *settings) *Partit
 	c := &PartitionClient{
 		id:            run.ID,
 		generation:    generation,
+		after:         stored.Position,
 		settings:      s,
 		requests:      make(chan *request),
 		changed:       make(chan struct{}, 1),

@@ -15,15 +15,11 @@ import (
 
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
-	"github.com/tenure-go/tenure/internal/loglimit"
 )
 
 const (
 	// closePatience is how long a move waits for a program that has no batch, before the log says so.
 	closePatience = 2 * time.Second
-
-	// hubAge is the age up to which the hub's properties are current. A hub cannot be recreated in that time.
-	hubAge = time.Second
 
 	// allGoroutines is the capacity of the semaphore that counts goroutines. It limits nothing.
 	allGoroutines = math.MaxInt64
@@ -63,7 +59,7 @@ func newClients(h hub, s *settings) *clients {
 func (all *clients) handle(ctx context.Context, run *driver.Run) error {
 	client := all.of(run.ID)
 	isResumed := client != nil && client.resume(run)
-	failures := &programFailures{run: run}
+	failures := &runFailures{run: run}
 
 	for {
 		if !isResumed {
@@ -79,9 +75,9 @@ func (all *clients) handle(ctx context.Context, run *driver.Run) error {
 
 		// If the client was stopped instead, the hub is a new one, in which the numbers start over.
 		if errors.Is(context.Cause(client.reading), errClosed) {
-			failures.add(client)
+			failures.addAbandoned(client)
 		} else {
-			failures.forget()
+			failures.forgetAbandoned()
 		}
 
 		isResumed = false
@@ -98,7 +94,7 @@ func (all *clients) replace(ctx context.Context, run *driver.Run) (*PartitionCli
 		}
 	}
 
-	generation, err := all.generationFor(ctx, run)
+	generation, err := generationFor(ctx, all.hub, run)
 	if err != nil {
 		return nil, err
 	}
@@ -139,46 +135,11 @@ func awaitClosed(ctx context.Context, run *driver.Run, previous *PartitionClient
 	}
 }
 
-// generationFor returns the generation of the hub that a new client reads.
-//
-// It is normally that of the source's latest query, which saves a takeover a round trip. If the hub has been recreated
-// since, the client's checkpoints count as the old hub's, and the next query makes the partition start over.
-func (all *clients) generationFor(ctx context.Context, run *driver.Run) (string, error) {
-	stored := run.Stored()
-	generation := all.hub.Generation()
-
-	lacksGeneration := stored.Generation() == "" && generation != "" && !stored.IsZero()
-	if !lacksGeneration && !areOtherHubs(stored.Generation(), generation) {
-		return generation, nil
-	}
-
-	// Another member may have noticed a new hub before us. We must not take its checkpoint for a deleted hub's.
-	if _, err := all.hub.HubProperties(ctx, time.Now().Add(-hubAge)); err != nil {
-		return "", err
-	}
-
-	generation = all.hub.Generation()
-
-	switch {
-	case lacksGeneration:
-		// It was imported, for example. If the hub were recreated before the program's first checkpoint, this one would
-		// pass for the new hub's, and skip its first events.
-		stored.Position = stored.WithGeneration(generation)
-		return generation, run.Flush(func() driver.Progress { return stored })
-	case areOtherHubs(stored.Generation(), generation):
-		loglimit.Off(run.Log).Warn("partition was recreated, starting at its first event", zap.String("partition", run.ID),
-			zap.String("checkpoint_of", stored.Generation()), zap.String("generation", generation),
-			zap.Int64("checkpoint", stored.SequenceNumber()))
-	}
-
-	return generation, nil
-}
-
 // serve gives a client its events, and stores its checkpoints, until the run is over or another client is due.
 func (all *clients) serve(
-	ctx context.Context, run *driver.Run, client *PartitionClient, failures *programFailures,
+	ctx context.Context, run *driver.Run, client *PartitionClient, failures *runFailures,
 ) error {
-	all.start(newReader(ctx, run, client, all).read)
+	all.start(newReader(ctx, run, client, all, failures).read)
 	all.start(func() { stopAtDrain(ctx, run, client) })
 
 	// A drain does not end this wait. The program may be handling a batch, or saving its state.

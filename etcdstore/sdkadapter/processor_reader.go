@@ -38,12 +38,13 @@ const (
 // program's batch, and nothing would store its checkpoint.
 type reader struct {
 	// These never change.
-	handler context.Context
-	run     *driver.Run
-	client  *PartitionClient
-	clients *clients
-	hub     hub
-	log     *zap.Logger
+	handler  context.Context
+	run      *driver.Run
+	client   *PartitionClient
+	clients  *clients
+	failures *runFailures
+	hub      hub
+	log      *zap.Logger
 
 	// waiting is when the event that waits for the program's next call was enqueued. It is nil if there is none.
 	waiting atomic.Pointer[time.Time]
@@ -51,21 +52,24 @@ type reader struct {
 	// Only read accesses these, or watchIdle while read waits for a link's first event.
 	start    azeventhubs.StartPosition // of the next link
 	after    tenure.Position           // the event that precedes it; zero if that is unknown
-	failures int                       // since a link has last worked
+	attempts int                       // that have failed since a link has last worked
 	backoff  *retry.Backoff
 	gaps     hublink.Gaps
 	seen     int64 // the number of the last event that a link has received, or that precedes the start; -1 if unknown
 }
 
-func newReader(handler context.Context, run *driver.Run, client *PartitionClient, all *clients) *reader {
+func newReader(
+	handler context.Context, run *driver.Run, client *PartitionClient, all *clients, failures *runFailures,
+) *reader {
 	r := &reader{
-		handler: handler,
-		run:     run,
-		client:  client,
-		clients: all,
-		hub:     all.hub,
-		log:     run.Log.With(zap.String("partition", run.ID)),
-		backoff: retry.NewBackoff(100*time.Millisecond, 10*time.Second),
+		handler:  handler,
+		run:      run,
+		client:   client,
+		clients:  all,
+		failures: failures,
+		hub:      all.hub,
+		log:      run.Log.With(zap.String("partition", run.ID)),
+		backoff:  retry.NewBackoff(100*time.Millisecond, 10*time.Second),
 	}
 
 	r.gaps = hublink.Gaps{Partition: run.ID, Query: r.hub.QueryPartitionUrgently, Log: r.log}
@@ -245,6 +249,7 @@ func (r *reader) watchIdle(ctx context.Context) {
 	for wait := settleTime; background.Pause(ctx, wait); wait = min(2*wait, time.Minute) {
 		if lag, err := lagAfter(ctx, r.hub, r.run.ID, r.start, r.after, r.client.handled); err == nil && lag == 0 {
 			r.linkWorks()
+			r.failures.forgetAbandoned() // Those events have expired.
 			r.run.SetIdle()
 			r.run.SetExcused(true)
 
@@ -259,11 +264,11 @@ func (r *reader) linkWorks() {
 }
 
 func (r *reader) forgetFailures() {
-	if r.failures > 0 {
-		r.run.Report(driver.FailureReport{})
+	if r.attempts > 0 {
+		r.failures.setLink(driver.FailureReport{})
 	}
 
-	r.failures = 0
+	r.attempts = 0
 	r.backoff.Reset()
 }
 
@@ -321,8 +326,8 @@ func (r *reader) retryLater(ctx context.Context, err error) {
 		return
 	}
 
-	r.failures++
-	r.run.Report(driver.FailureReport{Failures: r.failures, Err: err})
+	r.attempts++
+	r.failures.setLink(driver.FailureReport{Failures: r.attempts, Err: err})
 
 	delay := r.backoff.Next()
 	r.log.Warn("reading failed (will retry)", zap.Duration("retry_in", delay), zap.Error(err))

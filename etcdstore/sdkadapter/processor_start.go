@@ -64,9 +64,6 @@ func (s starts) after(id string, checkpoint tenure.Position, generation string) 
 
 func fromEarliest() azeventhubs.StartPosition { return azeventhubs.StartPosition{Earliest: new(true)} }
 
-// areOtherHubs reports whether two generations are known to differ. An empty one matches any.
-func areOtherHubs(a, b string) bool { return a != "" && b != "" && a != b }
-
 // groupStart starts a new group before the member joins it. Only the member's source uses it, and never concurrently.
 type groupStart struct {
 	hub    hub

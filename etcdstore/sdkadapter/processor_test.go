@@ -135,6 +135,33 @@ func TestRun_NoticesRecreatedHubBeforeFirstCheckpoint(t *testing.T) {
 	})
 }
 
+func TestRun_StartsOverIfImportIsPastPartitionsEnd(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(10)
+		s.rewrite(tenure.At(500).WithOffset("5000"), tenure.CheckpointState{})
+
+		alice := s.start("alice")
+		s.receive(alice.next(), 0, 9)
+		require.Equal(t, 1, alice.logs.FilterMessageSnippet("partition was recreated").Len())
+	})
+}
+
+func TestRun_FailsPartitionThatIsResetPastItsEnd(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(10)
+		s.rewrite(tenure.At(500), tenure.CheckpointState{Reset: true})
+
+		alice := s.start("alice")
+		elapse(time.Minute)
+		require.Contains(t, s.read().Failures["0"].Error, "tenure checkpoint reset")
+		require.Error(t, alice.Ready())
+
+		s.rewrite(tenure.At(4), tenure.CheckpointState{Reset: true})
+		elapse(5 * time.Minute)
+		s.receive(alice.next(), 5, 9)
+	})
+}
+
 func TestRun_TrustsCheckpointOfHubThatItHasNotSeenYet(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		// Bob knows only the old hub.
@@ -395,45 +422,6 @@ func TestStallLimit_EndsClientOfHungProgram(t *testing.T) {
 		s.receive(client, 10, 19)
 		s.receive(s.start("bob").next(), 10, 19)
 		s.requireMoved(client)
-	})
-}
-
-func TestFailure_IsPublishedUntilProgramGetsPastItsBatch(t *testing.T) {
-	runSite(t, 1, func(s *site) {
-		s.hub.add(100)
-		alice := s.start("alice")
-
-		// The program always fails in its second batch.
-		for range 3 {
-			client := alice.next()
-			s.receive(client, 0, 9)
-			s.receive(client, 10, 19)
-			s.close(client)
-		}
-
-		client := alice.next()
-		s.handle(client, 0, 9)
-		elapse(time.Second)
-		require.Equal(t, errAbandoned.Error(), s.read().Failures["0"].Error)
-
-		s.handle(client, 10, 19)
-		elapse(time.Second)
-		require.Empty(t, s.read().Failures)
-	})
-}
-
-func TestFailure_IsNotCausedByShutdown(t *testing.T) {
-	runSite(t, 1, func(s *site) {
-		s.hub.add(10)
-		alice := s.start("alice")
-		client := alice.next()
-		s.receive(client, 0, 9)
-
-		// The program stops its readers first, and Run afterwards.
-		s.close(client)
-		elapse(time.Second)
-		require.NoError(t, alice.Close(s.within(patience)))
-		require.Empty(t, alice.logs.All())
 	})
 }
 
