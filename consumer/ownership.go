@@ -110,7 +110,8 @@ func (o *ownership[T]) prepare(stored, start driver.Progress) (*delivery[T], err
 		// If the run ended before its first checkpoint, for example because its ledger is down, the next one would resolve
 		// "latest" to a later event, and those in between would be lost.
 		stored = from.progress
-		err = o.run.Store(func() driver.Progress { return from.progress })
+		unlessPaused := o.run.Records.UnlessPaused(o.partition.Group, o.partition.ID)
+		err = o.run.Store(func() driver.Progress { return from.progress }, unlessPaused)
 	}
 
 	if o.stopping.Err() != nil {

@@ -2,6 +2,8 @@ package etcdstore
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -184,11 +186,35 @@ func (cs *CheckpointStore) recall(group tenure.Group) session.Memory {
 
 // pauseKeyFor returns the key of the pause that a claim must compare, or "". Only members obey an operator's pause. But
 // no owner may gain a partition whose checkpoint etcd has lost, because it would start over.
+//
+// Nor may a Processor keep one. It was first on the empty etcd, and no planner would take the partition from it.
 func (s *Store) pauseKeyFor(wanted tenure.Ownership, plan claimPlan, obeysOperators bool) string {
-	gains := wanted.OwnerID != "" && plan.continues == nil
-	if !obeysOperators && !gains {
+	isRefusable := wanted.OwnerID != "" && (plan.continues == nil || wanted.Processor)
+	if !obeysOperators && !isRefusable {
 		return ""
 	}
 
 	return s.session.Keys.Control(wanted.Group, record.ControlPause, wanted.PartitionID)
+}
+
+// releaseRefused releases the partitions whose renewal the pause of a loss has refused. If their records stayed, an
+// operator could not import their checkpoints. A member releases its own.
+func (s *Store) releaseRefused(ctx context.Context, attempts []*attempt) {
+	var refused []*Claim
+	for _, a := range attempts {
+		if a.outcome == attemptPaused && !a.obeysOperators && a.plan.continues != nil {
+			refused = append(refused, a.plan.continues)
+		}
+	}
+
+	if len(refused) > 0 {
+		// If it fails, the store tries again.
+		_ = s.release(ctx, refused...)
+	}
+}
+
+// errLostPause is the error of a former owner's checkpoint for a partition that a loss has paused.
+func errLostPause(at tenure.Checkpoint) error {
+	return fmt.Errorf("%w: partition %.128q is paused, because etcd has lost its data", tenure.ErrOwnershipLost,
+		at.PartitionID)
 }

@@ -20,8 +20,11 @@ func losses() []Defect {
 			edit(heal, "heal.go", `(!isProven && g.mark == nil)`, `!isProven`),
 		}, Finder{lost, "TestConsumer_LateOwnerTakesPausesAsProof"}},
 		{"A process that was first on an empty etcd vouches for its own checkpoints", []build.Edit{
-			edit(heal, "putback.go", `return !mayBeMisplaced`, `return !mayBeMisplaced || true`),
+			edit(heal, "putback.go", `return !isDoubtful`, `return !isDoubtful || true`),
 		}, Finder{lost, "TestNewProcess_DoesNotLiftPauseOfDeadOwner"}},
+		{"The checkpoint of a process that was first on an empty etcd outlasts the pause", []build.Edit{
+			edit(heal, "pause.go", `; mayBeMisplaced(stored[checkpoint]) {`, `; false {`),
+		}, Finder{lost, "TestNewProcess_LeavesNoCheckpointUnderPauseOfLoss"}},
 		{"A straggler pauses the fleet that has replaced its own", []build.Edit{
 			edit(heal, "pause.go", `settledAfter = time.Minute`, `settledAfter = time.Hour`),
 		}, Finder{lost, "TestStraggler_DoesNotStopReplacedFleet"}},

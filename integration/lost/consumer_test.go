@@ -1,6 +1,7 @@
 package lost
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -10,6 +11,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/consumer"
+	"github.com/tenure-go/tenure/consumer/consumertest"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/admin"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 func TestConsumer_DoesNotStartOver(t *testing.T) {
@@ -184,6 +189,120 @@ func TestNewProcess_DoesNotLiftPauseOfDeadOwner(t *testing.T) {
 		f.reconnect("new")
 		elapse(settle)
 		require.Equal(t, orphans, f.pausedByLoss())
+	})
+}
+
+// startBeforeSurvivors lets a new process start on the empty etcd while a and c are cut off, and b is dead.
+func (f *feed) startBeforeSurvivors(join func(name string)) {
+	f.cut("a", "c")
+	f.kill("b")
+	f.lose()
+	join("new")
+	elapse(20 * time.Second)
+
+	f.reconnect("a", "c")
+	elapse(settle)
+}
+
+// importAndResume takes the steps of the runbook for partitions that stay paused. They must need no --force.
+func (f *feed) importAndResume(backup *groups.Snapshot, ids ...string) {
+	f.operate(func(ctx context.Context, store *groups.Store) error {
+		since, err := store.Read(ctx, f.group)
+		require.NoError(f.t, err)
+
+		var imported []tenure.Checkpoint
+		for _, id := range ids {
+			require.False(f.t, since.Checkpoints.Has(id), "a checkpoint would pass for the progress of partition %s", id)
+			imported = append(imported, backup.Checkpoints.Get(id))
+		}
+
+		require.NoError(f.t, store.RewriteCheckpoints(ctx, since, imported, nil))
+
+		return admin.RemoveControl(ctx, store, f.group, groups.Pause, ids...)
+	})
+}
+
+func (f *feed) export() (backup *groups.Snapshot) {
+	f.operate(func(ctx context.Context, store *groups.Store) (err error) {
+		backup, err = store.Read(ctx, f.group)
+		return err
+	})
+
+	return backup
+}
+
+func (f *feed) requireNothingMissing() {
+	f.t.Helper()
+
+	o := f.outcome()
+	require.Empty(f.t, o.skipped)
+	require.Empty(f.t, o.stopped)
+}
+
+func TestNewProcess_LeavesNoCheckpointUnderPauseOfLoss(t *testing.T) {
+	t.Parallel()
+
+	run(t, func(s *site) {
+		f := newConsumers(s, consumer.StartAtLatest)
+		orphans := f.ownedBy("b")
+		backup := f.export()
+
+		f.startBeforeSurvivors(f.join)
+		require.Equal(t, orphans, f.pausedByLoss())
+		require.NotZero(t, f.logs.FilterMessageSnippet("checkpoint deleted").Len())
+
+		f.importAndResume(backup, orphans...)
+		f.requireNothingMissing()
+	})
+}
+
+func TestNewProcess_LeavesNoCheckpointUnderPauseOfOperator(t *testing.T) {
+	t.Parallel()
+
+	run(t, func(s *site) {
+		f := newConsumers(s, consumer.StartAtLatest)
+		f.pause("0", time.Time{})
+		elapse(settle)
+		backup := f.export()
+
+		f.startBeforeSurvivors(f.join)
+		f.importAndResume(backup, append(f.pausedByLoss(), "0")...)
+		f.requireNothingMissing()
+	})
+}
+
+func TestNewProcess_StoresNoLatestEventAfterPause(t *testing.T) {
+	t.Parallel()
+
+	run(t, func(s *site) {
+		// The process has claimed a partition, but its broker is slow to name the latest event.
+		f := &feed{site: s, Stream: consumertest.NewStream[string](s.group, 1), from: consumer.StartAtLatest}
+		f.boundsDelay = 5 * time.Second
+		f.join("new")
+		elapse(2 * time.Second)
+		require.NotEmpty(t, f.ownedBy("new"))
+
+		// A survivor pauses it meanwhile. The planner has yet to see that.
+		s.processes["new"].link.SilenceWatches()
+		s.put("control/pause/0", record.EncodeLossPause())
+		elapse(settle)
+		require.Empty(t, s.record("checkpoint/0"))
+	})
+}
+
+func TestRestore_HealsGroupThatIsYoungerThanSnapshot(t *testing.T) {
+	t.Parallel()
+
+	run(t, func(s *site) {
+		lastNight := s.etcd.Snapshot()
+		f := newConsumers(s, consumer.StartAtLatest)
+
+		// One member returns only after the others have created the group again.
+		f.cut("b")
+		f.restore(lastNight)
+		elapse(outage)
+		f.reconnect("b")
+		f.requireContinues()
 	})
 }
 

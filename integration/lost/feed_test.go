@@ -33,6 +33,7 @@ type feed struct {
 	*consumertest.Stream[string] // Each value is the ID of its partition.
 
 	from          consumer.Start
+	boundsDelay   time.Duration
 	stopProducing context.CancelFunc
 
 	mu      sync.Mutex
@@ -103,6 +104,15 @@ func (f *feed) produce(ctx context.Context) {
 func (f *feed) Source() consumer.Source {
 	source := f.Stream.Source()
 	source.Start = func(string) consumer.Start { return f.from }
+
+	bounds := source.Bounds
+	source.Bounds = func(ctx context.Context, id string) (consumer.Bounds, error) {
+		if f.boundsDelay > 0 {
+			sleep(ctx, f.boundsDelay)
+		}
+
+		return bounds(ctx, id)
+	}
 
 	return source
 }

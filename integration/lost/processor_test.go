@@ -70,19 +70,63 @@ func TestProcessor_PartitionsOfDeadOwnerStayPaused(t *testing.T) {
 	})
 }
 
+func TestProcessor_ThatWasFirstGivesLostPartitionsUp(t *testing.T) {
+	t.Parallel()
+
+	run(t, func(s *site) {
+		f := newProcessors(s)
+		orphans := f.ownedBy("b")
+		backup := f.export()
+
+		// "e" begins its search where b did, and reads those partitions from the latest event.
+		f.startBeforeSurvivors(func(string) { f.joinProcessor("e") })
+		require.Equal(t, orphans, f.pausedByLoss())
+
+		f.importAndResume(backup, orphans...)
+		f.requireNothingMissing()
+	})
+}
+
+// Such a reader must not replace the checkpoint that the survivor has deleted.
+func TestProcessor_ThatIgnoresRejectionsStoresNothingUnderPause(t *testing.T) {
+	t.Parallel()
+
+	run(t, func(s *site) {
+		first := s.openStore()
+		require.Len(t, s.claim(first, "a"), 1)
+
+		checkpoint := func(n int64) error {
+			c := tenure.Checkpoint{Group: s.group, PartitionID: "0", Position: tenure.At(n)}
+			return first.UpdateCheckpoint(s.t.Context(), c)
+		}
+		require.NoError(t, checkpoint(7))
+
+		s.put("control/pause/0", record.EncodeLossPause())
+		_, err := s.etcd.Observer().Delete(s.t.Context(), s.key("checkpoint/0"))
+		require.NoError(t, err)
+
+		for n := range int64(5) {
+			require.ErrorIs(t, checkpoint(8+n), tenure.ErrOwnershipLost)
+		}
+
+		require.Empty(t, s.record("checkpoint/0"))
+		require.Empty(t, s.record("ownership/0"))
+	})
+}
+
 // A process that was first on the empty etcd may have stored that checkpoint, in the wrong place.
 func TestProcessor_DoesNotGainPausedPartitionWithCheckpoint(t *testing.T) {
 	t.Parallel()
 
 	run(t, func(s *site) {
 		first := s.openStore()
-		require.Len(t, s.claim(first, "a", "0"), 1)
+		require.Len(t, s.claim(first, "a"), 1)
 		require.NoError(t, first.UpdateCheckpoint(s.t.Context(),
 			tenure.Checkpoint{Group: s.group, PartitionID: "0", Position: tenure.At(7)}))
 		require.NoError(t, first.Close(s.t.Context()))
 
 		s.put("control/pause/0", record.EncodeLossPause())
-		require.Empty(t, s.claim(s.openStore(), "b", "0"))
+		require.Empty(t, s.claim(s.openStore(), "b"))
 	})
 }
 
@@ -92,7 +136,17 @@ func TestProcessor_IgnoresPauseOfOperator(t *testing.T) {
 	run(t, func(s *site) {
 		s.pause("0", time.Time{})
 
-		require.Len(t, s.claim(s.openStore(), "a", "0"), 1)
+		// That holds for renewals too.
+		store := s.openStore()
+		won := s.claim(store, "a")
+		renewed, err := store.ClaimOwnership(s.t.Context(), won)
+		require.NoError(t, err)
+		require.Len(t, renewed, 1)
+
+		// And for the reclaim after a lost lease.
+		s.etcd.Revoke(s.etcd.LeaseOf(s.key("ownership/0")))
+		elapse(outage)
+		require.NotEmpty(t, s.ownedBy("a"))
 	})
 }
 
@@ -105,9 +159,9 @@ func (s *site) openStore() *etcdstore.CheckpointStore {
 	return store
 }
 
-// claim claims an unowned partition, and returns what the store grants.
-func (s *site) claim(store *etcdstore.CheckpointStore, owner, id string) []tenure.Ownership {
-	won, err := store.ClaimOwnership(s.t.Context(), []tenure.Ownership{{Group: s.group, PartitionID: id, OwnerID: owner}})
+// claim claims partition 0, which is unowned, and returns what the store grants.
+func (s *site) claim(store *etcdstore.CheckpointStore, owner string) []tenure.Ownership {
+	won, err := store.ClaimOwnership(s.t.Context(), []tenure.Ownership{{Group: s.group, PartitionID: "0", OwnerID: owner}})
 	require.NoError(s.t, err)
 
 	return won

@@ -61,6 +61,7 @@ type lostPartition struct {
 	isIntact        bool // checkpoint was put back before any claim, so the loss excuses nothing.
 	wasClaimed      bool // in the new etcd
 	wasPaused       bool // likewise
+	wasStartedFirst bool // A new process had stored a checkpoint when a survivor paused it.
 	wasOverruledAt  time.Duration
 	earlierVersions map[string]bool // all checkpoints from before the loss that the model has seen
 }
@@ -155,6 +156,7 @@ func (w *world) emptyEtcd(s step) {
 			p.survivorsPutCheckpointsBack()
 			p.survivorsLiftPauses()
 			p.operatorsPausesComeBack()
+			p.pausesKeepNoNewCheckpoint()
 		}
 	}
 
@@ -176,6 +178,23 @@ func (p *partition) pause() groups.Control {
 }
 
 func (p *partition) isPausedByLoss() bool { return p.pause().Lost }
+
+// isPausedBySurvivor reports whether the partition has the pause of the loss, or an operator's from before it.
+func (p *partition) isPausedBySurvivor() bool {
+	stoppedAt := p.group.w.began.Add(p.group.loss.stoppedAt)
+	wasPutBack := p.pause().ByOperator() && p.pause().SetAt.Before(stoppedAt)
+
+	return p.isPausedByLoss() || wasPutBack
+}
+
+// hasNewCheckpoint reports whether the partition has a checkpoint that the lost etcd never had. That of a finished part
+// does not count, because all its work is done.
+func (p *partition) hasNewCheckpoint() bool {
+	stored := p.group.records["checkpoint/"+p.id]
+	c, _, _ := record.DecodeCheckpoint([]byte(stored))
+
+	return stored != "" && !p.lost.earlierVersions[stored] && !c.State.Finished
+}
 
 // recordLoss notes what the fleet must have known when etcd stopped.
 func (g *group) recordLoss(stoppedAt time.Duration) {
@@ -280,6 +299,7 @@ func (g *group) followForLoss(key string, kv *mvccpb.KeyValue) {
 
 		if p.lost != nil {
 			p.lost.wasPaused = true
+			p.lost.wasStartedFirst = p.lost.wasStartedFirst || (p.isPausedBySurvivor() && p.hasNewCheckpoint())
 		}
 
 	case key == "control/"+record.ControlLost && g.loss != nil:

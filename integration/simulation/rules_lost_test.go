@@ -44,6 +44,14 @@ func (p *partition) survivorsLiftPauses() {
 	}
 }
 
+// The checkpoint of a process that was first does not outlast a survivor's pause. It would pass for progress, so the
+// operator would resume the partition without an import, beyond the events of the outage.
+func (p *partition) pausesKeepNoNewCheckpoint() {
+	if p.lost.wasStartedFirst && p.isPausedBySurvivor() && !p.wasResumed() {
+		p.expectf(!p.hasNewCheckpoint(), "it is paused, but has %s", p.group.records["checkpoint/"+p.id])
+	}
+}
+
 // An operator's pause comes back as it was, unless an operator has paused or resumed the partition since.
 func (p *partition) operatorsPausesComeBack() {
 	g := p.group

@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -22,7 +23,22 @@ func (s *Snapshot) IsNew() bool {
 	isReadable := len(s.Corrupt) == 0 && s.LaterFormat == nil
 	hasRun := s.Checkpoints.Len() > 0 || s.Controls.Partitions != nil || s.Controls.Loss != nil
 
-	return isReadable && !hasRun
+	// A process that heals the group pauses its partitions before it states the loss.
+	isPausedByLoss := func(pause Control) bool { return pause.Lost }
+	isHealing := slices.ContainsFunc(slices.Collect(maps.Values(s.Controls.Paused)), isPausedByLoss)
+
+	return isReadable && !hasRun && !isHealing
+}
+
+// UnlessPaused returns an operation for the first checkpoint of a partition, which makes it fail if the partition is
+// paused.
+//
+// Suppose that a new process has claimed a partition in an empty etcd, and is looking up its latest event when a
+// survivor pauses it. There is no checkpoint to delete yet, and one that came later would pass for the partition's
+// progress.
+func (s *Store) UnlessPaused(group tenure.Group, partition string) clientv3.Op {
+	isNotPaused := txn.Unchanged(s.Session.Keys.Control(group, record.ControlPause, partition), 0)
+	return clientv3.OpTxn([]clientv3.Cmp{isNotPaused}, nil, nil)
 }
 
 // Start stores the first checkpoints of a new group, and lists their partitions, if nothing was written to the group

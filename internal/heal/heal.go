@@ -19,6 +19,9 @@ import (
 
 var errBehindWatches = errors.New("etcd's revision is lower than that of a watch")
 
+// noTokenReused is the revision of a loss whose restore has raised etcd's revision. All fencing tokens are higher.
+const noTokenReused = 1
+
 // Owned is a partition that the process owned when it lost its lease.
 type Owned struct {
 	Group       tenure.Group
@@ -55,12 +58,13 @@ type group struct {
 
 	mark    *mvccpb.KeyValue // its [record.ControlLost], or nil
 	isLater bool             // a later version has taken it over
+	kindAt  int64            // the revision at which its kind was created, or 0
 }
 
 // Heal finds out whether etcd has lost the records that the process knows, and if so, takes both steps. It reports
 // whether etcd has: the revisions that the caller knows then mean nothing. Call it after each lost lease, before any
-// claim. After an error, call it again.
-func (h *Healer) Heal(ctx context.Context, owned []Owned) (wasLost bool, err error) {
+// claim. After an error, call it again. isReplaced means that etcd is another cluster, or was restored.
+func (h *Healer) Heal(ctx context.Context, owned []Owned, isReplaced bool) (wasLost bool, err error) {
 	// Take these before the read. A linearizable read cannot be older than a response that came before it.
 	watched := h.session.WatchedRevision()
 	known := h.session.HighestRevision()
@@ -97,7 +101,13 @@ func (h *Healer) Heal(ctx context.Context, owned []Owned) (wasLost bool, err err
 	for _, g := range all {
 		g.owned = slices.DeleteFunc(g.owned, hasSuccessor)
 
-		wasHealed, err := g.heal(ctx, h.lostRevision)
+		lostRevision := h.lostRevision
+		isRestoredForMember := lostRevision == 0 && isReplaced && h.session.IsManaged()
+		if isRestoredForMember && g.isYoungerThanSnapshot() {
+			lostRevision = noTokenReused
+		}
+
+		wasHealed, err := g.heal(ctx, lostRevision)
 		if err != nil {
 			return false, fmt.Errorf("heal group %v after etcd has lost data: %w", g.name, err)
 		}
@@ -108,6 +118,12 @@ func (h *Healer) Heal(ctx context.Context, owned []Owned) (wasLost bool, err err
 	h.lostRevision = 0
 
 	return wasLost, nil
+}
+
+// isYoungerThanSnapshot reports whether a restored etcd has lacked a member's group. A member joins before it claims,
+// and the first to join creates the kind. So that is now missing, or another member has created it since our claims.
+func (g *group) isYoungerThanSnapshot() bool {
+	return g.kindAt == 0 || (len(g.owned) > 0 && g.kindAt > g.owned[0].Fence)
 }
 
 // groupsOf returns the groups that the process remembers, or in which it has owned partitions.
@@ -146,6 +162,7 @@ func (h *Healer) readMarks(ctx context.Context, all []*group) (revision int64, e
 	for i, result := range results {
 		all[i].mark = result.Record(0)
 		all[i].isLater = record.RefuseLater(result.Record(1)) != nil
+		all[i].kindAt = result.Record(1).GetCreateRevision()
 		revision = result.Revision
 	}
 

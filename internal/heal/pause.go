@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure/internal/etcd/session"
 	"github.com/tenure-go/tenure/internal/etcd/txn"
+	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -69,7 +70,8 @@ func (g *group) pauseAll(ctx context.Context, memory session.Memory, lostRevisio
 	}
 
 	var pauses map[string]string
-	if !isSettled(found.Responses[0].GetResponseRange().GetKvs(), found.Responses[1].GetResponseRange().GetKvs()) {
+	checkpoints := found.Responses[1].GetResponseRange().GetKvs()
+	if !isSettled(found.Responses[0].GetResponseRange().GetKvs(), checkpoints) {
 		pauses = g.wantedPauses(memory)
 	}
 
@@ -77,16 +79,7 @@ func (g *group) pauseAll(ctx context.Context, memory session.Memory, lostRevisio
 	markKey := g.control(record.ControlLost)
 	isUnmarked := txn.Unchanged(markKey, g.mark.GetModRevision())
 
-	writes := make([]txn.Cond, 0, len(pauses))
-	for _, id := range slices.Sorted(maps.Keys(pauses)) {
-		key := g.control(record.ControlPause, id)
-		writes = append(writes, txn.Cond{
-			If:   []clientv3.Cmp{isUnmarked, txn.Unchanged(key, 0)},
-			Then: []clientv3.Op{clientv3.OpPut(key, pauses[id])},
-		})
-	}
-
-	if _, err := g.session.CommitEach(ctx, "pauses", writes); err != nil {
+	if err := g.setPauses(ctx, pauses, checkpoints, isUnmarked); err != nil {
 		return err
 	}
 
@@ -114,6 +107,72 @@ func (g *group) pauseAll(ctx context.Context, memory session.Memory, lostRevisio
 	}
 
 	return nil
+}
+
+// setPauses pauses partitions that have no pause yet, and deletes their checkpoints. found has the checkpoints that
+// etcd had a moment ago.
+//
+// Suppose that a new process was first, and has stored the latest event. If that checkpoint outlasted the pause, it
+// would pass for progress: an import would spare it, and the partition would resume beyond the events of the outage. An
+// operator's early import is deleted too, because no field tells it for certain from such a checkpoint.
+func (g *group) setPauses(
+	ctx context.Context, pauses map[string]string, found []*mvccpb.KeyValue, isUnmarked clientv3.Cmp,
+) error {
+	stored := make(map[string]*mvccpb.KeyValue, len(found))
+	for _, kv := range found {
+		stored[string(kv.Key)] = kv
+	}
+
+	ids := slices.Sorted(maps.Keys(pauses))
+	writes := make([]txn.Cond, len(ids))
+	for i, id := range ids {
+		key := g.control(record.ControlPause, id)
+		writes[i] = txn.Cond{
+			If:   []clientv3.Cmp{isUnmarked, txn.Unchanged(key, 0)},
+			Then: []clientv3.Op{clientv3.OpPut(key, pauses[id])},
+		}
+
+		if checkpoint := g.checkpointKey(id); mayBeMisplaced(stored[checkpoint]) {
+			writes[i].Then = append(writes[i].Then, clientv3.OpDelete(checkpoint))
+		}
+	}
+
+	results, err := g.session.CommitEach(ctx, "pauses", writes)
+	if err != nil {
+		return err
+	}
+
+	for i, id := range ids {
+		if kv := stored[g.checkpointKey(id)]; kv != nil && mayBeMisplaced(kv) && results[i].Succeeded {
+			g.logDeleted(id, kv)
+		}
+	}
+
+	return nil
+}
+
+// mayBeMisplaced reports whether a checkpoint in the new etcd may be beyond events that no process has handled. It may
+// be nil, and be written before the pause. A part that is finished has had all its work done, and a record that we
+// cannot read is not ours to delete.
+func mayBeMisplaced(kv *mvccpb.KeyValue) bool {
+	if kv == nil {
+		return true
+	}
+
+	c, _, err := record.DecodeCheckpoint(kv.Value)
+
+	return err == nil && !c.State.Finished
+}
+
+// logDeleted does not use the form of [LogPositions], because the runbook imports all such lines.
+func (g *group) logDeleted(id string, kv *mvccpb.KeyValue) {
+	// mayBeMisplaced has decoded it.
+	c, _, _ := record.DecodeCheckpoint(kv.Value)
+
+	loglimit.Off(g.session.Log).Warn("checkpoint deleted, because it was stored after etcd had lost its data",
+		zap.Stringer("group", g.name), zap.String("partition", id),
+		zap.Int64("sequence_number", c.Position.SequenceNumber()),
+		zap.String("remedy", "if you have imported it, and the partition stays paused, import it again"))
 }
 
 // wantedPauses returns the value of each partition's pause. That includes the partitions that have a checkpoint in

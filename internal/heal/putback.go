@@ -83,7 +83,7 @@ func (g *group) read(ctx context.Context, owned []Owned) ([]partition, error) {
 	for i, o := range owned {
 		reads[i].Then = []clientv3.Op{
 			clientv3.OpGet(g.control(record.ControlPause, o.PartitionID)),
-			clientv3.OpGet(g.checkpointKey(o)),
+			clientv3.OpGet(g.checkpointKey(o.PartitionID)),
 		}
 	}
 
@@ -125,24 +125,25 @@ func (g *group) vouchesFor(ctx context.Context, p partition, isProven bool) (boo
 
 	// Suppose that this process was the first on the empty etcd, started the partition in the wrong place, and has now
 	// lost its lease in an ordinary way. Its checkpoint must not lift the pause.
-	mayBeMisplaced, err := g.mayBeFromHere(ctx, p)
+	isDoubtful, err := g.mayBeFromHere(ctx, p)
 
-	return !mayBeMisplaced, err
+	return !isDoubtful, err
 }
 
 // mayBeFromHere reports whether the process may have its checkpoint from this etcd, and not from a lost one.
 func (g *group) mayBeFromHere(ctx context.Context, p partition) (bool, error) {
-	if p.stored == nil {
+	// Only the first step deletes checkpoints, and it does so before the mark.
+	if p.stored == nil && p.Revision > g.mark.ModRevision {
 		return false, nil
 	}
 
-	if p.stored.ModRevision == p.Revision || g.session.IsOwn(record.WriteID(p.stored)) {
+	if p.stored.GetModRevision() == p.Revision || g.session.IsOwn(record.WriteID(p.stored)) {
 		return true, nil
 	}
 
-	// Another new process may have replaced it, so only etcd's history can tell.
+	// The first step has deleted it, or another new process has replaced it, so only etcd's history can tell.
 	earlier, err := txn.Retry(ctx, g.session.Txn, func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return g.session.Client.Get(ctx, string(p.stored.Key), clientv3.WithRev(p.Revision))
+		return g.session.Client.Get(ctx, g.checkpointKey(p.PartitionID), clientv3.WithRev(p.Revision))
 	})
 
 	switch {
@@ -167,14 +168,14 @@ func (g *group) transaction(p partition) txn.Cond {
 	if record.IsLossPause(p.pause.GetValue()) {
 		write.Then = append(write.Then, clientv3.OpDelete(pauseKey))
 	} else {
-		write.If = append(write.If, txn.Unchanged(g.checkpointKey(p.Owned), 0))
+		write.If = append(write.If, txn.Unchanged(g.checkpointKey(p.PartitionID), 0))
 	}
 
 	if p.Checkpoint == nil {
 		return write
 	}
 
-	write.Then = append(write.Then, clientv3.OpPut(g.checkpointKey(p.Owned), string(p.Checkpoint)))
+	write.Then = append(write.Then, clientv3.OpPut(g.checkpointKey(p.PartitionID), string(p.Checkpoint)))
 
 	// vouchesFor has decoded it.
 	if c, _, _ := record.DecodeCheckpoint(p.Checkpoint); c.State.Finished {
@@ -184,6 +185,6 @@ func (g *group) transaction(p partition) txn.Cond {
 	return write
 }
 
-func (g *group) checkpointKey(o Owned) string {
-	return g.session.Keys.Key(g.name, record.KindCheckpoint, o.PartitionID)
+func (g *group) checkpointKey(id string) string {
+	return g.session.Keys.Key(g.name, record.KindCheckpoint, id)
 }
