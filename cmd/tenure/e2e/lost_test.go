@@ -69,6 +69,34 @@ func lossCases() map[string]func(*situation) {
 	}
 }
 
+func TestImportLost_KeepsPositionsFromLog(t *testing.T) {
+	t.Parallel()
+	s := newSituation(t)
+
+	// A process that was first on the empty etcd has stored a checkpoint of partition 2 after its pause.
+	s.pauseAsLost("0", "1", "2", "3")
+	s.put("checkpoint/2", `{"sequence_number":90,"owner_id":"carol"}`)
+
+	importLines := func(lines ...string) {
+		file := filepath.Join(t.TempDir(), "lines.jsonl")
+		require.NoError(t, os.WriteFile(file, []byte(strings.Join(lines, "\n")), 0o600))
+		s.records.command("checkpoint", "import", "orders/billing", file, "--lost").require(t, exitOK)
+	}
+
+	line := func(id, rest string) string {
+		return fmt.Sprintf(`{"group":"local/orders/billing","partition":%q,%s}`, id, rest)
+	}
+
+	// The log comes first, and then a backup, which is newer only for partition 3.
+	importLines(line("0", `"sequence_number":48`), line("1", `"sequence_number":48`), line("3", `"sequence_number":48`))
+	importLines(line("0", `"sequence_number":10`), line("1", `"absent":true`), line("2", `"sequence_number":10`),
+		line("3", `"sequence_number":50`))
+
+	for id, want := range map[string]int{"0": 48, "1": 48, "2": 10, "3": 50} {
+		s.awaitRecord("checkpoint/"+id, fmt.Sprint(`"sequence_number":`, want))
+	}
+}
+
 func TestPartitionResume_LostLiftsOnlyThosePauses(t *testing.T) {
 	t.Parallel()
 	s := newSituation(t)

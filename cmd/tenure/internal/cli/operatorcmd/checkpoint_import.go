@@ -44,7 +44,8 @@ gets that of the lines, and a job without a list gets their parts.
 
 After etcd has lost its data, add --lost to import a backup while the fleet runs. The command then
 sets only the partitions that the loss has paused, and those with neither a checkpoint nor an owner.
-It lifts no pause. See docs/runbooks/etcd-lost.md.
+It moves back no position that you have imported before, and lifts no pause.
+See docs/runbooks/etcd-lost.md.
 
 If the file is an export of the same group, exactly-once handlers can still detect a restore of
 their Postgres database. Any other import acts like a reset, and needs --ignore-ledger for the

@@ -8,6 +8,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -109,7 +110,7 @@ func (s *groupScope) onlyLost(now *groups.Snapshot, targets []target) []target {
 		id := t.Checkpoint.PartitionID
 		isUntouched := now.Ownerships.Get(id).OwnerID == "" && !hasProgress(now, id)
 
-		return now.Controls.Paused[id].Lost || isUntouched
+		return isUntouched || (now.Controls.Paused[id].Lost && !undoesImport(now, t))
 	})
 
 	if skipped := len(targets) - len(lost); skipped > 0 {
@@ -118,4 +119,19 @@ func (s *groupScope) onlyLost(now *groups.Snapshot, targets []target) []target {
 	}
 
 	return lost
+}
+
+// undoesImport reports whether a target is older than what this operator has already imported. A partition stays paused
+// after the import of its position from the log, and the backup that follows must not replace that.
+//
+// Any other checkpoint of such a partition is replaced. A process that was first on the empty etcd may have stored it.
+func undoesImport(now *groups.Snapshot, t target) bool {
+	stored := now.Checkpoints.Get(t.Checkpoint.PartitionID)
+	if stored.OwnerID != operator() || stored.State.Reset {
+		return false
+	}
+
+	next := t.Checkpoint.Position
+
+	return next.IsZero() || transfer.DirectionOf(stored.Position, next) == transfer.Back
 }
