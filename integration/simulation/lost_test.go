@@ -92,7 +92,12 @@ func (g *generator) addLoss() {
 		added = []step{pause, s}
 	}
 
-	g.s.Steps = slices.Insert(g.s.Steps, g.random.IntN(len(g.s.Steps)+1), added...)
+	at := g.random.IntN(len(g.s.Steps) + 1)
+	if s.How == "replace" && g.oneIn(2) {
+		added[len(added)-1].How = "overtake"
+	}
+
+	g.s.Steps = slices.Insert(g.s.Steps, at, added...)
 }
 
 // permitsLossOfEtcd reports whether the model can follow that. It cannot take back an operator's edits, or tell the
@@ -105,7 +110,7 @@ func (s scenario) permitsLossOfEtcd() bool {
 }
 
 // emptyEtcd replaces etcd by one without data, whose revisions start over. Meanwhile a process may die, be replaced, or
-// be cut off. The operator later resumes what the fleet has left paused.
+// be cut off. Its replacement may overtake all others. The operator later resumes what the fleet has left paused.
 func (w *world) emptyEtcd(s step) {
 	g := w.groups[0]
 	if !w.scenario.permitsLossOfEtcd() || w.restoring {
@@ -125,6 +130,9 @@ func (w *world) emptyEtcd(s step) {
 		case "crash":
 			p.crash()
 		case "replace":
+			p.crashAndRestart(step{})
+		case "overtake":
+			w.cutAllBut(p, down+time.Duration(1+s.N)*time.Second)
 			p.crashAndRestart(step{})
 		case "late":
 			w.goStep(func() { p.cut(step{How: "refused", For: duration(down) + duration(s.N)*10*second}) })
@@ -161,6 +169,15 @@ func (w *world) emptyEtcd(s step) {
 	}
 
 	g.resumeAfterLoss()
+}
+
+// cutAllBut keeps all processes except one from etcd.
+func (w *world) cutAllBut(spared *process, d time.Duration) {
+	for _, p := range w.processes {
+		if p != spared {
+			w.goStep(func() { p.cut(step{How: "refused", For: duration(d)}) })
+		}
+	}
 }
 
 // resumeAfterLoss is "tenure partition resume --lost". The operator also lifts again the pauses that have come back
@@ -369,32 +386,48 @@ func (p *partition) followCheckpoint(value string) {
 		return
 	}
 
-	if !lost.earlierVersions[value] {
-		return
-	}
+	switch {
+	case value == "" && p.isPausedBySurvivor():
+		lost.wasStartedFirst = true
+		p.overrule()
 
-	lost.isBack = lost.isBack || slices.Contains(lost.acknowledged, value)
-	lost.isIntact = value == lost.checkpoint && !lost.wasClaimed
+	case lost.earlierVersions[value]:
+		lost.isBack = lost.isBack || slices.Contains(lost.acknowledged, value)
+		lost.isIntact = value == lost.checkpoint && !lost.wasClaimed
 
-	// A process has started the partition elsewhere. It learns of this checkpoint when its next one conflicts, and the
-	// model cannot tell which events are owed until then.
-	if w.excuses(limitFirstOnEmpty, lost.wasClaimed) {
-		lost.wasOverruledAt = w.now()
-		w.disturbAll(auditInterval)
+		if lost.wasClaimed {
+			p.overrule()
+		}
 
 		if p.part != nil {
 			p.part.recallLostSteps()
 		}
+	}
+}
 
-		if p.log != nil {
-			// The series of skips is part of the checkpoint that was replaced.
-			p.log.skipsInARow = 0
+// overrule notes that a survivor has deleted or replaced the checkpoint of a process that has started the partition
+// elsewhere. That learns of it when its next checkpoint conflicts, and the model cannot tell which events are owed
+// until then.
+func (p *partition) overrule() {
+	w := p.group.w
+	w.excuses(limitFirstOnEmpty, true)
+	w.disturbAll(auditInterval)
+	p.lost.wasOverruledAt = w.now()
 
-			for _, e := range p.log.events {
-				e.fate = fateUnsure
-			}
+	if p.log != nil {
+		// The series of skips is part of that checkpoint.
+		p.log.skipsInARow = 0
+
+		for _, e := range p.log.events {
+			e.fate = fateUnsure
 		}
 	}
+}
+
+// wasStartedElsewhere reports whether a reader that was opened at a time has started before it was overruled.
+func (p *partition) wasStartedElsewhere(at time.Duration) bool {
+	isBetween := p.lost != nil && at > p.group.loss.emptiedAt && at <= p.lost.wasOverruledAt
+	return p.group.w.excuses(limitFirstOnEmpty, isBetween)
 }
 
 // recallLostSteps counts the steps from before the loss again. A new process has started the part over, but the

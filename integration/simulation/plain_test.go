@@ -212,6 +212,12 @@ func (r *recorded) checksThatLossBreaks() []string {
 		checks = append(checks, checker.Forward, checker.Acknowledged, checker.Covered, checker.PlannedMoves)
 	}
 
+	// Package checker knows of no checkpoint that is deleted.
+	wasStartedFirst := func(p *partition) bool { return p.lost != nil && p.lost.wasStartedFirst }
+	if r.g.w.excuses(limitFirstOnEmpty, slices.ContainsFunc(r.g.partitions, wasStartedFirst)) {
+		checks = append(checks, checker.Continued)
+	}
+
 	return checks
 }
 

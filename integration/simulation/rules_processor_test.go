@@ -51,7 +51,7 @@ func (f *feed) checkpointsDoNotGoBack(before, after tenure.Position) {
 	if by != nil && by.of != nil && (last == nil || last.of != by.of) {
 		isLeftOver := !after.HasSequenceNumber() && by.listedAt <= f.storedAt
 		f.p.expectf(numberOf(after) >= numberOf(before) || by.of.w.excuses(limitOffsets, isLeftOver) ||
-			f.p.wasLostWithEtcd(f.storedAt) || f.p.wasJustPutBack(),
+			f.p.wasLostWithEtcd(f.storedAt) || f.p.wasJustPutBack() || f.p.wasStartedElsewhere(by.listedAt),
 			"%v follows %v", after, before)
 	}
 }

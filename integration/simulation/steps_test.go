@@ -100,7 +100,7 @@ func variantsOf(action string) []string {
 	case "restore etcd":
 		return []string{"twice", "hasty"}
 	case "empty etcd":
-		return []string{"crash", "late", "replace"}
+		return []string{"crash", "late", "replace", "overtake"}
 	case "truncate":
 		return []string{"after outage", "with owner"}
 	case "reset":
