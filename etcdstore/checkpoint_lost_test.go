@@ -1,0 +1,28 @@
+package etcdstore
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+)
+
+func TestCheckpoint_BlamesNoOperatorForEmptyEtcd(t *testing.T) {
+	simulate(t, 1, func(t *simulation) {
+		empty := t.etcd.Snapshot()
+		alice := t.start()
+		claim := t.own(alice, "alice")
+		require.NoError(t, claim.Checkpoint(t.Context(), tenure.At(1)))
+
+		// A checkpoint reaches the empty etcd before a renewal does.
+		t.etcd.RestoreWithBump(empty, 0)
+		err := claim.Checkpoint(t.Context(), tenure.At(2))
+
+		require.ErrorIs(t, err, tenure.ErrOwnershipLost)
+		require.ErrorContains(t, err, "etcd has lost data")
+
+		// The store still has the checkpoint to put back.
+		require.Len(t, alice.lastCheckpoints(), 1)
+	})
+}
