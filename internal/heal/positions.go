@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/redact"
@@ -25,29 +26,32 @@ type importLine struct {
 // LogPositions logs checkpoints that the process does not put back, so that they outlast it. Each entry has a line that
 // "tenure checkpoint import" reads.
 func LogPositions(log *zap.Logger, owned []Owned) {
+	for _, o := range owned {
+		// After an error, there is no position.
+		if c, _, err := record.DecodeCheckpoint(o.Checkpoint); err == nil {
+			c.Group, c.PartitionID = o.Group, o.PartitionID
+			LogPosition(log, c)
+		}
+	}
+}
+
+// LogPosition is [LogPositions] for one checkpoint.
+func LogPosition(log *zap.Logger, c tenure.Checkpoint) {
 	log = loglimit.Off(log)
 
-	for _, o := range owned {
-		c, _, err := record.DecodeCheckpoint(o.Checkpoint)
-		if err != nil {
-			// There is no position.
-			continue
-		}
+	line := string(record.Encode(importLine{
+		Group: c.Group.String(), Partition: c.PartitionID, Generation: c.Position.Generation(),
+		SequenceNumber: record.NullableNumber(c.Position), Offset: record.NullableOffset(c),
+	}))
 
-		line := string(record.Encode(importLine{
-			Group: o.Group.String(), Partition: o.PartitionID, Generation: c.Position.Generation(),
-			SequenceNumber: record.NullableNumber(c.Position), Offset: record.NullableOffset(c),
-		}))
-
-		// An offset can be a URL with a key. With a mask in its place, the line would be a wrong position.
-		if redact.Text(line) != line {
-			log.Error("position not logged, because it seems to contain a secret", zap.String("partition", o.PartitionID))
-			continue
-		}
-
-		log.Error("position that etcd may have lost", zap.Reflect("import", forGrep(line)),
-			zap.String("remedy", "see "+runbook))
+	// An offset can be a URL with a key. With a mask in its place, the line would be a wrong position.
+	if redact.Text(line) != line {
+		log.Error("position not logged, because it seems to contain a secret", zap.String("partition", c.PartitionID))
+		return
 	}
+
+	log.Error("position that etcd may have lost", zap.Reflect("import", forGrep(line)),
+		zap.String("remedy", "see "+runbook))
 }
 
 // forGrep escapes characters in the strings of a flat JSON object, so that the runbook can cut it out of a log. Braces
