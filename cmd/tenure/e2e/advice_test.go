@@ -38,6 +38,9 @@ func notRunHere() map[string]string {
 
 		"Pause these partitions, run the command again for them, and resume them:": "see TestRewrite_AgainstBusyOwner",
 
+		"Do not start or restart the fleet or the monitor. Import the positions in the monitor's log, or a backup, as in " +
+			"docs/runbooks/etcd-lost.md:": "see TestEmptyEtcd_MonitorRemembersStoppedGroup",
+
 		"Lag: unknown. To ask the event hub:": "it needs a hub",
 
 		"ulimit -n": "only root can raise the limit again once a test has lowered it",

@@ -143,6 +143,7 @@ func TestMonitor_ReportsLossToAnonymousClients(t *testing.T) {
 	s := newSituation(t)
 	s.pauseAsLost("0", "1")
 	s.put("control/lost", `{"revision":48211}`)
+	s.put("control/kind", `{"kind":"stream"}`)
 
 	address := etcdtest.FreeAddress(t)
 	s.fleet.start("monitor", "--metrics-addr", address)

@@ -117,7 +117,8 @@ func TestCheck_IgnoresDeadEndpoints(t *testing.T) {
 
 	hung := faultproxy.New(t, etcd.Node(0).Address())
 	client := etcdtest.NewClient(t, []string{hung.Addr()})
-	require.Zero(t, settings.Check(t.Context(), client))
+	healthy := inspect.Etcd{Revision: 1}
+	require.Equal(t, healthy, settings.Check(t.Context(), client))
 
 	hung.Cut()
 	client.SetEndpoints(etcdtest.FreeAddress(t), etcdtest.FreeAddress(t), etcdtest.FreeAddress(t),
@@ -132,7 +133,7 @@ func TestCheck_IgnoresDeadEndpoints(t *testing.T) {
 	}
 
 	// Of three consecutive requests, at least one goes to the hung connection.
-	require.Eventually(t, func() bool { return check() == inspect.Etcd{} }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return check() == healthy }, time.Minute, time.Millisecond)
 
 	// Both the monitor and members notice when etcd is full.
 	etcd.FillUp(t)

@@ -41,7 +41,7 @@ func Departed(s *groups.Snapshot) (departed []string) {
 		}
 	}
 
-	for p := range newUnmeasured(&unlisted, false).where(func(r *row) bool { return isUnlisted[r.id] }) {
+	for p := range newUnmeasured(&unlisted, false, SeenLoss{}).where(func(r *row) bool { return isUnlisted[r.id] }) {
 		if p.HasDeparted() {
 			departed = append(departed, p.ID)
 		}

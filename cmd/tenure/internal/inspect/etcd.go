@@ -26,6 +26,9 @@ type Etcd struct {
 	// ForeignEndpoints is the number of endpoints that lead to another cluster, which this process does not use.
 	ForeignEndpoints int
 
+	// Revision is that of a linearizable read, or 0 if there was none.
+	Revision int64
+
 	// Last is when etcd last responded. It may be zero.
 	Last time.Time
 

@@ -43,7 +43,7 @@ func TestWithUnread_AddsOnlyUnrecordedPartitionsWithEvents(t *testing.T) {
 	s := &groups.Snapshot{Checkpoints: groups.TableOf(map[string]tenure.Checkpoint{"0": {Position: tenure.At(4)}})}
 	lags := map[string]*int64{"0": new(int64(3)), "1": new(int64(0)), "2": new(int64(5))}
 
-	all := slices.Collect(newUnmeasured(s, false).withUnread(lags).Partitions())
+	all := slices.Collect(newUnmeasured(s, false, SeenLoss{}).withUnread(lags).Partitions())
 	require.Len(t, all, 2)
 	require.False(t, all[0].isUnread)
 	require.Equal(t, "2", all[1].ID)

@@ -21,6 +21,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -60,12 +61,15 @@ func (l lagSource) group() tenure.Group {
 type fleet struct {
 	t        *testing.T
 	etcd     *etcdsim.Etcd
+	empty    etcdsim.Snapshot // of etcd before its first write
 	links    []*etcdsim.Link
 	operator *groups.Store
 	broker   *broker
 	lag      lagSource
 	members  map[string]*process
 	page     *Page
+
+	monitorLog *observer.ObservedLogs
 
 	// These apply to the members that start from now on.
 	pollInterval, stallLimit time.Duration
@@ -87,7 +91,8 @@ func newFleet(t *testing.T, lag lagSource) *fleet {
 		targets: make(map[string]*prometheus.Registry),
 	}
 
-	f.operator = f.openStore()
+	f.empty = f.etcd.Snapshot()
+	f.operator = f.openStore(zap.NewNop())
 	f.startMonitor()
 
 	return f
@@ -120,9 +125,9 @@ func (f *fleet) connect() (*clientv3.Client, *etcdsim.Link) {
 	return client, link
 }
 
-func (f *fleet) openStore() *groups.Store {
+func (f *fleet) openStore(log *zap.Logger) *groups.Store {
 	client, _ := f.connect()
-	store, err := groups.Open(client, "", zap.NewNop())
+	store, err := groups.Open(client, "", log)
 	require.NoError(f.t, err)
 	f.t.Cleanup(store.Close)
 
@@ -130,17 +135,23 @@ func (f *fleet) openStore() *groups.Store {
 }
 
 func (f *fleet) startMonitor() {
-	store := f.openStore()
+	core, logged := observer.New(zap.WarnLevel)
+	f.monitorLog = logged
+
+	store := f.openStore(zap.New(core))
 	all := NewGroups()
-	pulse := NewPulse(func(ctx context.Context) inspect.Etcd {
+	pulse := NewPulse(ResyncAfterLoss(store.Session, func(ctx context.Context) inspect.Etcd {
 		// The command reads etcd's alarms instead, which the simulation does not have.
-		_, err := store.Session.Client.Put(ctx, "probe", "")
-		if errors.Is(err, rpctypes.ErrNoSpace) {
+		put, err := store.Session.Client.Put(ctx, "probe", "")
+		switch {
+		case errors.Is(err, rpctypes.ErrNoSpace):
 			return inspect.Etcd{Blocked: &problem.Error{What: "etcd is out of space"}}
+		case err != nil:
+			return inspect.Etcd{Unavailable: err}
 		}
 
-		return inspect.Etcd{Unavailable: err}
-	})
+		return inspect.Etcd{Revision: put.Header.Revision}
+	}))
 
 	hubs := NewHubs(f.t.Context(), f.broker, all, zap.NewNop())
 	hubs.Start()

@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/background"
+	"github.com/tenure-go/tenure/internal/etcd/session"
 )
 
 const (
@@ -44,6 +46,24 @@ type outage struct {
 // NewPulse returns a Pulse for an etcd that has just responded.
 func NewPulse(probe func(context.Context) inspect.Etcd) *Pulse {
 	return &Pulse{probe: probe, Log: zap.NewNop(), state: inspect.Etcd{Last: time.Now()}}
+}
+
+var errWentBack = errors.New("etcd has lost data: its revision has gone back")
+
+// ResyncAfterLoss returns a probe that also makes the session's mirrors list again if etcd has lost data. Their watches
+// would wait in silence for a revision that is now in the future, and the old etcd would look live for a minute.
+func ResyncAfterLoss(s *session.Session, probe func(context.Context) inspect.Etcd) func(context.Context) inspect.Etcd {
+	return func(ctx context.Context) inspect.Etcd {
+		// Take this first. A linearizable read cannot be older than a response that came before it.
+		watched := s.WatchedRevision()
+
+		found := probe(ctx)
+		if found.Revision > 0 && found.Revision < watched {
+			s.Resync(errWentBack)
+		}
+
+		return found
+	}
 }
 
 // Follow probes etcd until ctx is canceled. After a failure it probes more often, to detect recovery quickly.
@@ -80,6 +100,7 @@ func (p *Pulse) note(sentAt time.Time, now inspect.Etcd) {
 	now.Since = before.Since
 	if now.Unavailable != nil {
 		now.Last = before.Last
+		now.Revision = before.Revision
 	}
 
 	if before.Unavailable != nil && now.Unavailable == nil {
