@@ -94,15 +94,17 @@ func (p *Page) lookAtAll(at time.Time) func(query) content {
 		},
 	}
 
+	loss := p.Groups.noticeOfLoss(p.Groups.All(), at)
+
 	return func(q query) content {
-		return content{Groups: new(selectRows(groups, q.table, func(g groupRow) groupRow { return g }))}
+		return content{Loss: loss, Groups: new(selectRows(groups, q.table, func(g groupRow) groupRow { return g }))}
 	}
 }
 
 // listedRowOf returns a group's row in the list. Its notes begin with the first finding, unless they already mention
 // it.
 func listedRowOf(live inspect.Live) groupRow {
-	first := slices.IndexFunc(live.Found, inspect.Finding.NeedsAttention)
+	first := slices.IndexFunc(live.Found, func(f inspect.Finding) bool { return f.NeedsAttention() && !f.IsLoss })
 	if first < 0 || live.Summary.NeedsAttention {
 		return groupRowOf(live.Summary)
 	}

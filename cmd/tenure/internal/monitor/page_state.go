@@ -38,6 +38,7 @@ const (
 type content struct {
 	Etcd   time.Time        `json:"etcd,omitzero"`    // when etcd last responded, if it does not respond now
 	Banner *inspect.Finding `json:"banner,omitempty"` // what is wrong with etcd
+	Loss   *lossNotice      `json:"loss,omitempty"`   // only with Groups
 
 	Groups  *rows[groupRow] `json:"groups,omitempty"`
 	Group   *groupContent   `json:"group,omitempty"`

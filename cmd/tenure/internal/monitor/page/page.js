@@ -4,6 +4,7 @@ import { linkTo, namesIn } from "./address.js";
 import { clock } from "./format.js";
 import { groupView } from "./group.js";
 import { groupsView } from "./groups.js";
+import { lossView } from "./loss.js";
 import { partitionView } from "./partition.js";
 import { advice, html, name, prose } from "./text.js";
 
@@ -59,6 +60,7 @@ export function pageView(state) {
       ${banner && html`<li class="problem"><strong>${prose(banner.what)}</strong>${advice(banner.do)}</li>`}
     </ul>
     <main key=${address.group} class=${isFrozen ? "old" : ""} tabindex="-1">
+      ${!address.group && content?.loss && lossView(content.loss, now)}
       ${address.group ? namedGroupView(state, isFrozen) : groupsView(address, content?.groups)}
       ${address.partition && content?.group && partitionView(address, content.group, history, now)}
     </main>

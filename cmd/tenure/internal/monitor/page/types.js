@@ -4,6 +4,7 @@
  * @typedef {object} Content
  * @property {string} [etcd]
  * @property {Finding} [banner]
+ * @property {LossNotice} [loss]
  * @property {Rows<GroupRow>} [groups]
  * @property {GroupContent} [group]
  * @property {{name: string, similar: string[]}} [missing]
@@ -25,6 +26,9 @@
  * @property {Advice[]} [do]
  * @property {{partition: string, owner_id?: string}[]} [partitions]
  */
+
+/** @typedef {{noticed_at?: string, is_problem?: boolean, parts: NoticePart[]}} LossNotice */
+/** @typedef {{title: string, groups?: {group: string, name: string}[], more?: number, do: Advice[]}} NoticePart */
 
 /**
  * @typedef {object} GroupRow
