@@ -15,7 +15,10 @@ import (
 func WithFlags(log *zap.Logger, flags []string) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if limited, is := to.(*core); is {
-			return &core{Core: limited.Core, limits: limited.limits, calls: limited.calls, flags: flags}
+			completing := *limited
+			completing.flags = flags
+
+			return &completing
 		}
 
 		return to

@@ -1,10 +1,11 @@
 // Package loglimit keeps logging from harming the process. It rate-limits warnings and errors, which would otherwise
 // repeat for every checkpoint while etcd rejects writes, for example. It also stops callers from waiting for a blocked
-// log, such as a full pipe, which must not cost a process its lease. And it hides the secrets in logged errors, and
-// completes the commands that a line advises.
+// log, such as a full pipe, which must not cost a process its lease. And it hides the secrets in logged errors,
+// completes the commands that a line advises, and keeps a line from repeating a field of its logger.
 package loglimit
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -43,7 +44,7 @@ func New(log *zap.Logger) *zap.Logger {
 			return to
 		}
 
-		c := &core{Core: to, limits: &limits{messages: make(map[message]*bucket)}}
+		c := &core{Core: to, original: to, limits: &limits{messages: make(map[message]*bucket)}}
 		c.calls = timelimit.NewCalls(writeTimeout, func(dropped int) {
 			_ = c.Write(zapcore.Entry{
 				Level: zapcore.WarnLevel, Time: time.Now(), Message: "log was blocked, lines are missing",
@@ -58,7 +59,10 @@ func New(log *zap.Logger) *zap.Logger {
 func Off(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if limited, is := to.(*core); is {
-			return &core{Core: limited.Core, calls: limited.calls, flags: limited.flags}
+			unlimited := *limited
+			unlimited.limits = nil
+
+			return &unlimited
 		}
 
 		return to
@@ -67,7 +71,10 @@ func Off(log *zap.Logger) *zap.Logger {
 
 // core wraps the program's core with the rate limits, the write timeout and the redaction.
 type core struct {
-	zapcore.Core
+	zapcore.Core // original, with the fields
+
+	original zapcore.Core    // the program's core
+	fields   []zapcore.Field // from With
 
 	limits *limits // nil without limits
 	calls  *timelimit.Calls
@@ -79,7 +86,12 @@ type core struct {
 //nolint:ireturn // The interface demands it.
 func (c *core) With(fields []zapcore.Field) zapcore.Core {
 	fields = completed(redacted(fields), c.flags)
-	return &core{Core: c.Core.With(fields), limits: c.limits, calls: c.calls, flags: c.flags}
+
+	derived := *c.makeRoomFor(fields)
+	derived.Core = derived.Core.With(fields)
+	derived.fields = slices.Concat(derived.fields, fields)
+
+	return &derived
 }
 
 // Check implements [zapcore.Core].
@@ -106,7 +118,7 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 // Write implements [zapcore.Core]. It returns before the line is written if that takes too long.
 func (c *core) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 	c.calls.Do(func() {
-		if line := c.offer(entry); line != nil {
+		if line := c.makeRoomFor(fields).offer(entry); line != nil {
 			line.Write(completed(redacted(fields), c.flags)...)
 		}
 	})
