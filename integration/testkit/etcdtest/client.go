@@ -11,6 +11,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
@@ -102,9 +103,15 @@ func await(exited <-chan struct{}, ready func() bool) error {
 }
 
 // isHealthy reports whether an etcd node is serving requests, which requires a quorum.
-func isHealthy(endpoint string) bool {
-	client := http.Client{Timeout: statusTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.Get(endpoint + "/health?exclude=NOSPACE&exclude=CORRUPT")
+func isHealthy(cfg *embed.Config) bool {
+	secure, err := cfg.ClientTLSInfo.ClientConfig()
+	if err != nil {
+		return false
+	}
+
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: secure}
+	client := http.Client{Timeout: statusTimeout, Transport: transport}
+	response, err := client.Get(cfg.ListenClientUrls[0].String() + "/health?exclude=NOSPACE&exclude=CORRUPT")
 	return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
 }
 

@@ -35,6 +35,20 @@ func Alone(cfg *embed.Config) {
 // NewClusterID makes nodes without data form a cluster with another ID than before.
 func NewClusterID(cfg *embed.Config) { cfg.InitialClusterToken += "-new" }
 
+// TLS makes the nodes serve their clients with a self-signed certificate, and require the same certificate of them.
+// Their clients need it in their configuration.
+func TLS(certFile, keyFile string) Option {
+	return func(cfg *embed.Config) {
+		cfg.ClientTLSInfo.CertFile = certFile
+		cfg.ClientTLSInfo.KeyFile = keyFile
+		cfg.ClientTLSInfo.TrustedCAFile = certFile
+		cfg.ClientTLSInfo.ClientCertAuth = true
+
+		// The advertised URLs are the same slice.
+		cfg.ListenClientUrls[0].Scheme = "https"
+	}
+}
+
 // configure returns the configurations for a new cluster of n nodes.
 func configure(tb testing.TB, n int, options []Option) []*embed.Config {
 	tb.Helper()

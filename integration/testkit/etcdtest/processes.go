@@ -114,8 +114,8 @@ type process struct {
 
 // StartProcesses runs an etcd cluster of n nodes in separate processes until the test ends. The test binary's TestMain
 // must call [RunMember]. Options can change only these settings: timing, fsync, the Raft log's size, the limits on
-// operations and request bytes, the quota, the kind and lifetime of tokens, the advertised URLs, and those of the
-// cluster's membership.
+// operations and request bytes, the quota, the kind and lifetime of tokens, the advertised URLs, those of the
+// cluster's membership, and [TLS].
 func StartProcesses(tb testing.TB, n int, options ...Option) *Processes {
 	tb.Helper()
 	binary, err := os.Executable()
@@ -185,6 +185,10 @@ func writeConfig(tb testing.TB, cfg *embed.Config) string {
 		"max-txn-ops": cfg.MaxTxnOps, "max-request-bytes": cfg.MaxRequestBytes, "snapshot-count": cfg.SnapshotCount,
 		"quota-backend-bytes": cfg.QuotaBackendBytes, "auth-token-ttl": cfg.AuthTokenTTL, "bcrypt-cost": cfg.BcryptCost,
 		"auth-token": cfg.AuthToken, "snapshot-catchup-entries": cfg.SnapshotCatchUpEntries,
+		"client-transport-security": map[string]any{
+			"cert-file": cfg.ClientTLSInfo.CertFile, "key-file": cfg.ClientTLSInfo.KeyFile,
+			"trusted-ca-file": cfg.ClientTLSInfo.TrustedCAFile, "client-cert-auth": cfg.ClientTLSInfo.ClientCertAuth,
+		},
 	})
 	require.NoError(tb, err)
 	file := cfg.Dir + ".json"
@@ -200,7 +204,7 @@ func startAll(all []*process) error {
 		}
 	}
 	for _, m := range all {
-		err := await(m.child.Exited(), func() bool { return isHealthy(m.cfg.ListenClientUrls[0].String()) })
+		err := await(m.child.Exited(), func() bool { return isHealthy(m.cfg) })
 		if err != nil {
 			return fmt.Errorf("%s: %w: %s", strings.Join(m.command, " "), err, m.quit())
 		}

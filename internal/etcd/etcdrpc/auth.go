@@ -5,9 +5,11 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
@@ -55,6 +57,9 @@ func RenewToken(ctx context.Context, client *clientv3.Client) {
 type Interceptor struct {
 	inFlight singleflight.Group // the authentications in progress, by account
 
+	// tokenless is the connection of a client that has a password but no token, because etcd had no authentication.
+	tokenless atomic.Pointer[grpc.ClientConn]
+
 	mu     sync.Mutex
 	latest authResult
 }
@@ -84,7 +89,16 @@ func (l *Interceptor) InterceptRequest(
 	credentials, isAuth := request.(*pb.AuthenticateRequest)
 	if !isAuth {
 		number := l.latestNumber()
+		isTokenless := l.tokenless.Load() == conn
 		err := invoke(ctx, method, request, response, conn, options...)
+
+		// An operator has enabled authentication, as after a loss of etcd's data. etcd usually reports that a request
+		// without a token has no user, and the client then authenticates. But if the client also has a certificate, etcd
+		// takes its common name for the user, and denies each request. The client would never try its password again.
+		if isTokenless && errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+			err = rpctypes.ErrGRPCUserEmpty
+		}
+
 		if TokenRefused(err) {
 			l.expire(number)
 		}
@@ -109,6 +123,13 @@ func (l *Interceptor) InterceptRequest(
 		if into, ok := response.(*pb.AuthenticateResponse); ok && result.Err == nil {
 			into.Header = shared.GetHeader()
 			into.Token = shared.GetToken()
+		}
+
+		switch {
+		case result.Err == nil:
+			l.tokenless.CompareAndSwap(conn, nil)
+		case errors.Is(result.Err, rpctypes.ErrGRPCAuthNotEnabled):
+			l.tokenless.Store(conn)
 		}
 
 		return result.Err
