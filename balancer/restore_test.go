@@ -50,7 +50,7 @@ func TestRestore_IsNoticedWithoutOutage(t *testing.T) {
 	})
 }
 
-// restoreAsDocumented calls restore while etcd is down, after the wait that docs/runbooks/etcd-lost.md requires.
+// restoreAsDocumented calls restore while etcd is down, after the wait that docs/runbooks/etcd-restore.md requires.
 func (f *fleet) restoreAsDocumented(restore func()) {
 	f.simulated.Stop()
 	<-time.After(f.ttl)

@@ -105,7 +105,7 @@ var answers = map[string][]string{
 	"docs/positions.md":                              {"`sequence_number` | `offset`", "tenure checkpoint truncate"},
 	"docs/reference.md":                              {"`tenure_partitions`"},
 	"docs/runbooks/etcd-fills-up.md":                 {"tenure event forget", "`OnSkip`"},
-	"docs/runbooks/etcd-lost.md":                     {"etcd has lost data", "group has no checkpoint", "--bump-revision"},
+	"docs/runbooks/etcd-lost.md":                     {"etcd has lost data", "group has no checkpoint", "`RESTORES`"},
 	"docs/runbooks/etcd-two-clusters.md":             {"tenure doctor", "waiting for ours", "may have lost its data"},
 	"docs/runbooks/stuck-partition.md":               {"tenure group stuck-after"},
 	"docs/upgrading.md":                              {"needs a later version of Tenure", "## Go back"},

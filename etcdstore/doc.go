@@ -15,7 +15,7 @@
 // With both, your program decides which process owns which partition. Package balancer does that for you, and runs a
 // handler for each. To share a list of work that ends, use package consumer/job.
 //
-// If etcd is restored from a snapshot, follow docs/runbooks/etcd-lost.md, which keeps etcd down for a TTL and raises
+// If etcd is restored from a snapshot, follow docs/runbooks/etcd-restore.md, which keeps etcd down for a TTL and raises
 // its revision. Otherwise a partition can have two owners, and old fences can become valid again.
 //
 // If etcd comes back empty, a store puts back the checkpoints of its own partitions. A [CheckpointStore] first pauses

@@ -33,7 +33,7 @@ func TestGroup_SurvivesEtcdRestore(t *testing.T) {
 	}
 
 	// The snapshot lacks b, and the checkpoints of some seconds.
-	procedure := runbook.Read(t, "etcd-lost.md")
+	procedure := runbook.Read(t, "etcd-restore.md")
 	c := newProcessGroup(t, etcd.Endpoints(), 16)
 	c.start("a", "c")
 	c.awaitShared("a", "c")
@@ -97,7 +97,7 @@ func TestRestore_DisarmsAlarmsAndReusesNoRevision(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
-	procedure := runbook.Read(t, "etcd-lost.md")
+	procedure := runbook.Read(t, "etcd-restore.md")
 
 	write := func() int64 {
 		written, err := etcd.Client(t).Put(t.Context(), "key", "")
@@ -131,7 +131,7 @@ func TestRestore_IsFollowedBehindProxy(t *testing.T) {
 	t.Parallel()
 
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1, etcdtest.Defaults)
-	procedure := runbook.Read(t, "etcd-lost.md")
+	procedure := runbook.Read(t, "etcd-restore.md")
 	first, second := startProxy(t, etcd.Endpoints()[0]), startProxy(t, etcd.Endpoints()[0])
 	endpoints := first.Address + "," + second.Address
 
@@ -156,7 +156,7 @@ func TestRestore_BringsDeletedUserBack(t *testing.T) {
 	t.Parallel()
 
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
-	procedure := runbook.Read(t, "etcd-lost.md")
+	procedure := runbook.Read(t, "etcd-restore.md")
 	client := etcd.Client(t)
 
 	// The user is deleted after the backup.
@@ -173,7 +173,7 @@ func TestRestore_BringsDeletedUserBack(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"former"}, found.Users)
 
-	page, err := os.ReadFile("../docs/runbooks/etcd-lost.md")
+	page, err := os.ReadFile("../docs/runbooks/etcd-restore.md")
 	require.NoError(t, err)
 	require.Contains(t, string(page), "etcdctl user delete")
 }

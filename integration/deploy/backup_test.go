@@ -87,7 +87,7 @@ func TestBackup_IsRotatedAndCanBeRestored(t *testing.T) {
 	const peer = "http://localhost:2380"
 
 	data := filepath.Join(t.TempDir(), "data")
-	procedure := runbook.Read(t, "etcd-lost.md")
+	procedure := runbook.Read(t, "etcd-restore.md")
 	require.NoError(t, os.Symlink(kept[47], procedure.Path("snapshot.db")))
 	procedure.Run(3, "RESTORES=1", "ETCD_NAME=member0", "ETCD_DATA_DIR="+data, "ETCD_INITIAL_CLUSTER=member0="+peer,
 		"ETCD_INITIAL_ADVERTISE_PEER_URLS="+peer)

@@ -180,7 +180,7 @@ func TestRestore_IsFollowed(t *testing.T) {
 	f.awaitBeats(nil)
 	starts := f.awaitCheckpoints("--user", "root:secret")
 
-	steps := runbook.Read(t, "etcd-lost.md")
+	steps := runbook.Read(t, "etcd-restore.md")
 	steps.Variables = []string{"ETCDCTL_USER=root:secret"}
 	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 
@@ -212,7 +212,7 @@ func TestRestore_WithSameClusterIDIsFollowed(t *testing.T) {
 	starts := f.awaitCheckpoints()
 	before := headerOf(t, etcd, 0)
 
-	steps := runbook.Read(t, "etcd-lost.md")
+	steps := runbook.Read(t, "etcd-restore.md")
 	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 	killAll(etcd)
 	steps.KeepToken()
@@ -231,7 +231,7 @@ func TestRestore_IsNotUndoneByOldNode(t *testing.T) {
 	t.Parallel()
 
 	for page, takeData := range map[string]func(*etcdtest.Processes, *runbook.Steps){
-		"etcd-lost.md": func(etcd *etcdtest.Processes, steps *runbook.Steps) {
+		"etcd-restore.md": func(etcd *etcdtest.Processes, steps *runbook.Steps) {
 			steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 			killAll(etcd)
 		},
@@ -251,7 +251,7 @@ func TestRestore_IsNotUndoneByOldNode(t *testing.T) {
 			old := headerOf(t, etcd, 0)
 
 			// etcd is restored to two nodes. The third cannot be reached, so it keeps its disk.
-			steps := runbook.Read(t, "etcd-lost.md")
+			steps := runbook.Read(t, "etcd-restore.md")
 			takeData(etcd, steps)
 			steps.Restore(etcd, 2, f.ttl)
 			f.awaitBeatsAfterRestore(1)
@@ -284,7 +284,7 @@ func TestRestore_BesideRunningClusterIsNotFollowed(t *testing.T) {
 	member := f.runScript(beater)
 	f.awaitBeats(nil)
 
-	steps := runbook.Read(t, "etcd-lost.md")
+	steps := runbook.Read(t, "etcd-restore.md")
 	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[1])
 	etcd.Kill(0)
 	steps.Restore(etcd, 1, 0, etcdtest.Alone)
@@ -308,7 +308,7 @@ func TestRestore_OnStrayNodeIsFollowed(t *testing.T) {
 	f.awaitBeats(nil)
 	starts := f.awaitCheckpoints("--user", "root:secret")
 
-	steps := runbook.Read(t, "etcd-lost.md")
+	steps := runbook.Read(t, "etcd-restore.md")
 	steps.Variables = []string{"ETCDCTL_USER=root:secret"}
 	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[1])
 	formOwnCluster(etcd)
@@ -339,7 +339,7 @@ func TestLostQuorum_RunbookKeepsFencesRising(t *testing.T) {
 	f.awaitBeats(fences)
 
 	killAll(etcd)
-	steps := runbook.Read(t, "etcd-lost.md")
+	steps := runbook.Read(t, "etcd-restore.md")
 	steps.CopySurvivor(etcd.Dir(2))
 	steps.Restore(etcd, 3, f.ttl)
 

@@ -3,13 +3,18 @@
 package e2e
 
 import (
+	"crypto/x509"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
@@ -17,29 +22,47 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit/runbook"
 )
 
+// This etcd requires TLS, a client certificate and a password.
 func TestEmptyEtcd_RunbookStartsNothingOver(t *testing.T) {
 	t.Parallel()
 
-	f, etcd := newFleetOnThreeNodes(t)
-	f.ttl = 2 * runTTL
-	raiseRevision(t, etcd)
-	etcdtest.EnableAuth(t, etcd.Client(t), "secret")
+	files, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)
+	require.NoError(t, err)
+	cert, key := files.CertFile, files.KeyFile
 
+	f, etcd := newFleetOnThreeNodes(t, etcdtest.TLS(cert, key))
+	f.ttl = 2 * runTTL
+
+	secure, err := etcd.Config(0).ClientTLSInfo.ClientConfig()
+	require.NoError(t, err)
+	withTLS := func(config *clientv3.Config) { config.TLS = secure }
+	raiseRevision(t, etcd, withTLS)
+	etcdtest.EnableAuth(t, etcd.Client(t, withTLS), "secret")
+
+	// The operator's shell has the variables of both tenure and etcdctl.
 	steps := f.readLossRunbook()
 	steps.InstallEtcd()
-	steps.Variables = append(steps.Variables, "ETCDCTL_USER=root:secret")
-	doctor := func() string { return f.operate("doctor --user root:secret -o json").stdout }
+	for _, program := range []string{"TENURE", "ETCDCTL"} {
+		steps.Variables = append(steps.Variables, program+"_CACERT="+cert, program+"_CERT="+cert, program+"_KEY="+key,
+			program+"_USER=root", program+"_PASSWORD=secret")
+	}
+
+	access := []string{"--cacert", cert, "--cert", cert, "--key", key, "--user", "root:secret"}
+	operate := func(args ...string) string {
+		return command(t, nil, slices.Concat(args, access, []string{"--endpoints", f.endpoints})...).stdout
+	}
+	doctor := func() string { return operate("doctor", "-o", "json") }
 
 	// Alice and Bob share the partitions, and there is a backup.
-	alice := f.runScript(beater, "--user", "root:secret", "--owner-id", "alice")
-	bob := f.runScript(beater, "--user", "root:secret", "--owner-id", "bob")
+	alice := f.runScript(beater, slices.Concat(access, []string{"--owner-id", "alice"})...)
+	bob := f.runScript(beater, slices.Concat(access, []string{"--owner-id", "bob"})...)
 	f.awaitBeats(nil)
 	require.Eventually(t, func() bool {
-		listed := f.operate("partition list orders/billing --user root:secret").stdout
+		listed := operate("partition", "list", "orders/billing")
 		return strings.Count(listed, " alice ") == 3 && strings.Count(listed, " bob ") == 3
 	}, harness.Timeout, 200*time.Millisecond)
 
-	starts := f.awaitCheckpoints("--user", "root:secret")
+	starts := f.awaitCheckpoints(access...)
 	steps.Run(1, "HEALTHY_NODE="+etcd.Endpoints()[0])
 
 	// All nodes lose their data, and form another cluster. Bob dies meanwhile.
@@ -56,7 +79,7 @@ func TestEmptyEtcd_RunbookStartsNothingOver(t *testing.T) {
 	alice.logged(putsBack, 1)
 
 	// The operator creates the users again, and continues Bob's partitions from the backup.
-	etcdtest.EnableAuth(t, etcd.Client(t), "secret")
+	etcdtest.EnableAuth(t, etcd.Client(t, withTLS), "secret")
 	examined := doctor()
 	require.Contains(t, examined, "3 partitions are still paused")
 	require.Contains(t, examined, "RESTORES=1")
@@ -157,24 +180,24 @@ func TestMonitor_ReportsLossToAnonymousClients(t *testing.T) {
 }
 
 // raiseRevision makes sure that an empty etcd does not reach the old revision before the processes have returned.
-func raiseRevision(t *testing.T, etcd *etcdtest.Processes) {
+func raiseRevision(t *testing.T, etcd *etcdtest.Processes, changes ...func(*clientv3.Config)) {
 	t.Helper()
 
-	client := etcd.Client(t)
+	client := etcd.Client(t, changes...)
 	for range 200 {
 		_, err := client.Put(t.Context(), "key", "")
 		require.NoError(t, err)
 	}
 }
 
-// readLossRunbook returns the steps of etcd-lost.md, for the fleet's group.
+// readLossRunbook returns the steps of etcd-restore.md, with what etcd-lost.md needs for the fleet's group.
 func (f *fleet) readLossRunbook() *runbook.Steps {
 	f.t.Helper()
 
 	self, err := os.Executable()
 	require.NoError(f.t, err)
 
-	steps := runbook.Read(f.t, "etcd-lost.md")
+	steps := runbook.Read(f.t, "etcd-restore.md")
 	steps.Install("tenure", self)
 	steps.Variables = []string{"TENURE_TEST_AS_COMMAND=1", "TENURE_ENDPOINTS=" + f.endpoints, "GROUP=local/orders/billing"}
 
