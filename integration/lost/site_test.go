@@ -161,7 +161,7 @@ func (s *site) comeBackEmptyAfter(down time.Duration) {
 	s.etcd.Start()
 }
 
-// restore follows docs/runbooks/etcd-lost.md.
+// restore follows docs/runbooks/etcd-restore.md.
 func (s *site) restore(backup etcdsim.Snapshot) {
 	s.etcd.Stop()
 	elapse(outage)
