@@ -71,7 +71,6 @@ func (c *PartitionClient) want(at tenure.Position) *checkpoint {
 
 	if at == c.received {
 		c.batch = batch{}
-		c.finished = at
 	}
 
 	c.pending = &checkpoint{at: at, stored: make(chan struct{})}

@@ -50,7 +50,7 @@ type PartitionClient struct {
 	run      *driver.Run               // the latest run, which may be over
 	start    azeventhubs.StartPosition // of the next run's link
 	received tenure.Position           // the last event that the program has got; zero if there is none
-	finished tenure.Position           // the last event of the latest batch that it is done with; zero if there is none
+	hasAsked bool                      // it has called ReceiveEvents
 	batch    batch                     // zero once the program is done with it
 	pending  *checkpoint               // is yet to be stored; may be nil
 	sent     driver.Progress           // the run's latest write, whose outcome may be unknown, or else its start
@@ -202,23 +202,24 @@ type batch struct {
 	oldest *time.Time // when the first one was enqueued; may be nil
 }
 
-// finishBatch takes note that the program is done with its batch.
+// finishBatch takes note that the program asks for events, and so is done with its batch.
 func (c *PartitionClient) finishBatch() (_ *driver.Run, hadBatch bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	hadBatch = c.batch.isOpen
 	c.batch = batch{}
-	c.finished = c.received
+	c.hasAsked = true
 
 	return c.run, hadBatch
 }
 
-func (c *PartitionClient) finishedUpTo() int64 {
+// hasWaitedInVain reports whether the program has asked for events, and has never got any.
+func (c *PartitionClient) hasWaitedInVain() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	return c.finished.SequenceNumber()
+	return c.hasAsked && c.received.IsZero()
 }
 
 func (c *PartitionClient) currentBatch() batch {

@@ -75,7 +75,7 @@ func (all *clients) handle(ctx context.Context, run *driver.Run) error {
 
 		// If the client was stopped instead, the hub is a new one, in which the numbers start over.
 		if errors.Is(context.Cause(client.reading), errClosed) {
-			failures.addAbandoned(client)
+			failures.addClosed(client)
 		} else {
 			failures.forgetAbandoned()
 		}
@@ -143,7 +143,11 @@ func (all *clients) serve(
 	all.start(func() { stopAtDrain(ctx, run, client) })
 
 	// A drain does not end this wait. The program may be handling a batch, or saving its state.
-	if !client.storeUntil(run, client.closed, failures) {
+	stopTiming := failures.timeClient()
+	isClosed := client.storeUntil(run, client.closed, failures)
+	stopTiming()
+
+	if !isClosed {
 		all.endIfLate(run, client)
 		awaitBatch(run, client)
 

@@ -3,32 +3,37 @@ package sdkadapter
 import (
 	"errors"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
-var errAbandoned = errors.New("the program has closed its client without a checkpoint for its events: see its own log")
+// recoveryTime is the least time that a client must stay open, to show without a checkpoint that its program works.
+const recoveryTime = time.Minute
+
+var errAbandoned = errors.New("the program has closed its client without a checkpoint: see its own log")
 
 // runFailures publishes why a partition makes no progress during one run: its link fails, or its program does.
 //
 // The program keeps its errors to itself. All that shows is that it closes one client after the other, and that the
-// checkpoint stays. Without counting those, a partition whose event always fails would look like a quiet one.
+// checkpoint stays. Without counting those, a partition whose event always fails would look like a quiet one. Its calls
+// of ReceiveEvents prove nothing, because it may receive ahead of its work.
 type runFailures struct {
-	run *driver.Run
+	run    *driver.Run
+	lasted time.Duration // how long the previous client was open; only the handler accesses it
 
 	mu        sync.Mutex
 	link      driver.FailureReport // zero while links work
 	abandoned int                  // clients in a row
-	upTo      int64                // a client that finishes this event has got further than the latest of them
 }
 
-// addAbandoned counts a client that the program has closed unasked, if the next one repeats all its events. Call it
-// when that one is due. If the run ends before, the program was only shutting down.
-func (f *runFailures) addAbandoned(client *PartitionClient) {
-	_, received := client.position()
-	if received.IsZero() || f.run.Stored().Position != client.after {
+// addClosed takes note of a client that the program has closed unasked. Call it when the next one is due. If the run
+// ends before, the program was only shutting down.
+func (f *runFailures) addClosed(client *PartitionClient) {
+	if client.hasWaitedInVain() || f.hasCheckpointed(client) {
+		f.forgetAbandoned()
 		return
 	}
 
@@ -36,27 +41,32 @@ func (f *runFailures) addAbandoned(client *PartitionClient) {
 	defer f.mu.Unlock()
 
 	f.abandoned++
-	f.upTo = received.SequenceNumber()
-
-	// The program has asked for more events, so it receives ahead of the work that has failed.
-	if !client.currentBatch().isOpen {
-		f.upTo++
-	}
-
 	f.publish()
 	f.run.Log.Warn("program has closed its client without a checkpoint, repeating its events",
 		zap.String("partition", f.run.ID), zap.Int("failures", f.abandoned))
 }
 
-// checkProgress ends the program's series of failures once a client has got further than the earlier ones.
-func (f *runFailures) checkProgress(client *PartitionClient) {
-	f.mu.Lock()
-	isPast := client.finishedUpTo() >= f.upTo
-	f.mu.Unlock()
+// timeClient ends the program's series of failures if a client stays open for clearly longer than the previous one.
+// Call the result when that client is closed.
+func (f *runFailures) timeClient() (stop func()) {
+	began := time.Now()
+	recovery := time.AfterFunc(max(recoveryTime, 2*f.lasted), f.forgetAbandoned)
 
-	if isPast || f.run.Stored().Position != client.after {
+	return func() {
+		recovery.Stop()
+		f.lasted = time.Since(began)
+	}
+}
+
+// checkProgress ends the program's series of failures at a client's first checkpoint.
+func (f *runFailures) checkProgress(client *PartitionClient) {
+	if f.hasCheckpointed(client) {
 		f.forgetAbandoned()
 	}
+}
+
+func (f *runFailures) hasCheckpointed(client *PartitionClient) bool {
+	return f.run.Stored().Position != client.after
 }
 
 func (f *runFailures) forgetAbandoned() {

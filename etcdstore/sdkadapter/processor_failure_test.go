@@ -18,7 +18,7 @@ func (s *site) failFirstBatch(p *program) {
 	}
 }
 
-func TestFailure_IsPublishedUntilProgramGetsPastItsBatch(t *testing.T) {
+func TestFailure_IsPublishedUntilClientStaysOpen(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		s.hub.add(100)
 		alice := s.start("alice")
@@ -37,8 +37,9 @@ func TestFailure_IsPublishedUntilProgramGetsPastItsBatch(t *testing.T) {
 		elapse(time.Second)
 		require.Equal(t, errAbandoned.Error(), s.read().Failures["0"].Error)
 
-		s.receive(client, 20, 29)
-		elapse(time.Second)
+		// This program checkpoints rarely.
+		s.receive(client, 20, 99)
+		s.requireNoEvents(client, recoveryTime)
 		require.Empty(t, s.read().Failures)
 	})
 }
@@ -77,7 +78,7 @@ func TestFailure_EndsWhenEventsExpire(t *testing.T) {
 		s.failFirstBatch(alice)
 
 		s.hub.change(func() { s.hub.expired = 10 })
-		s.requireNoEvents(alice.next(), time.Minute)
+		s.requireNoEvents(alice.next(), 2*recoveryTime)
 		require.Empty(t, s.read().Failures)
 	})
 }
@@ -109,13 +110,42 @@ func TestFailure_IsPublishedIfProgramReceivesAheadOfItsWork(t *testing.T) {
 		s.hub.add(10)
 		alice := s.start("alice")
 
-		for round := range 3 {
+		// Each attempt takes longer than recoveryTime.
+		for round := range int64(3) {
 			client := alice.next()
-			s.receive(client, 0, 9)
-			s.requireNoEvents(client, time.Second)
+			s.receive(client, 0, 9+round)
+			s.requireNoEvents(client, 2*recoveryTime)
 			require.Equal(t, round > 0, len(s.read().Failures) > 0)
 			s.close(client)
+			s.hub.add(1)
 		}
+	})
+}
+
+func TestFailure_IsPublishedIfProgramNeverReceives(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(10)
+		alice := s.start("alice")
+
+		for range 3 {
+			s.close(alice.next())
+		}
+
+		require.Equal(t, errAbandoned.Error(), s.read().Failures["0"].Error)
+	})
+}
+
+func TestFailure_IsNotCausedByClosingIdleClients(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		alice := s.start("alice")
+
+		for range 3 {
+			client := alice.next()
+			s.requireNoEvents(client, time.Second)
+			s.close(client)
+		}
+
+		require.Empty(t, s.read().Failures)
 	})
 }
 
@@ -132,7 +162,7 @@ func TestFailure_OutlastsOneOfTheLink(t *testing.T) {
 
 		s.hub.refuse(nil)
 		s.receive(client, 0, 9)
-		elapse(time.Minute)
+		elapse(recoveryTime / 2)
 
 		failure := s.read().Failures["0"]
 		require.Equal(t, errAbandoned.Error(), failure.Error)

@@ -249,7 +249,6 @@ func (r *reader) watchIdle(ctx context.Context) {
 	for wait := settleTime; background.Pause(ctx, wait); wait = min(2*wait, time.Minute) {
 		if lag, err := lagAfter(ctx, r.hub, r.run.ID, r.start, r.after, r.client.handled); err == nil && lag == 0 {
 			r.linkWorks()
-			r.failures.forgetAbandoned() // Those events have expired.
 			r.run.SetIdle()
 			r.run.SetExcused(true)
 
