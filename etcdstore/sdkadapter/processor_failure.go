@@ -10,8 +10,14 @@ import (
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
-// recoveryTime is the least time that a client must stay open, to show without a checkpoint that its program works.
-const recoveryTime = time.Minute
+const (
+	// recoveryTime is the least time that a client must stay open, to show without a checkpoint that its program works.
+	recoveryTime = time.Minute
+
+	// idleTime is the least time after which a program closes a client for lack of events. An earlier close is a failure
+	// that has canceled its call.
+	idleTime = time.Second
+)
 
 var errAbandoned = errors.New("the program has closed its client without a checkpoint: see its own log")
 
@@ -32,7 +38,8 @@ type runFailures struct {
 // addClosed takes note of a client that the program has closed unasked. Call it when the next one is due. If the run
 // ends before, the program was only shutting down.
 func (f *runFailures) addClosed(client *PartitionClient) {
-	if client.hasWaitedInVain() || f.hasCheckpointed(client) {
+	wasIdle := client.hasWaitedInVain() && f.lasted >= idleTime
+	if wasIdle || f.hasCheckpointed(client) {
 		f.forgetAbandoned()
 		return
 	}

@@ -135,6 +135,21 @@ func TestFailure_IsPublishedIfProgramNeverReceives(t *testing.T) {
 	})
 }
 
+func TestFailure_IsPublishedIfProgramCancelsItsFirstCall(t *testing.T) {
+	runSite(t, 1, func(s *site) {
+		s.hub.add(10)
+		alice := s.start("alice")
+
+		for range 5 {
+			client := alice.next()
+			_, _ = client.ReceiveEvents(s.within(0), 10, nil)
+			s.close(client)
+		}
+
+		require.Equal(t, errAbandoned.Error(), s.read().Failures["0"].Error)
+	})
+}
+
 func TestFailure_IsNotCausedByClosingIdleClients(t *testing.T) {
 	runSite(t, 1, func(s *site) {
 		alice := s.start("alice")
