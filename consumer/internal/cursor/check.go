@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"reflect"
 	"strings"
@@ -66,7 +67,7 @@ func (c *checker) value(path string, u use) {
 
 // methods checks a type that encodes itself.
 func (c *checker) methods(path string, t reflect.Type) {
-	if p := reflect.PointerTo(t); !implements[json.Unmarshaler](p) && !implements[encoding.TextUnmarshaler](p) {
+	if !decodesItself(reflect.PointerTo(t)) {
 		c.addf("%s has a method that encodes it, but none that decodes it", path)
 	}
 
@@ -125,7 +126,13 @@ func encodesItself(u use) bool {
 		t = reflect.PointerTo(t)
 	}
 
-	return implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
+	return implements[jsonv2.MarshalerTo](t) || implements[json.Marshaler](t) ||
+		implements[encoding.TextAppender](t) || implements[encoding.TextMarshaler](t)
+}
+
+func decodesItself(t reflect.Type) bool {
+	return implements[jsonv2.UnmarshalerFrom](t) || implements[json.Unmarshaler](t) ||
+		implements[encoding.TextUnmarshaler](t)
 }
 
 // isKey reports whether encoding/json can encode and decode the keys of a map.

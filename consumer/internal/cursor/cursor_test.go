@@ -3,6 +3,8 @@ package cursor
 import (
 	"database/sql"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"math/big"
 	"strings"
 	"testing"
@@ -17,7 +19,16 @@ type (
 
 	// oneWay can be encoded, but not decoded.
 	oneWay struct{}
+
+	// token has the methods of encoding/json/v2, which encoding/json calls too.
+	token struct{ next int }
 )
+
+func (t token) MarshalJSONTo(to *jsontext.Encoder) error { return jsonv2.MarshalEncode(to, t.next) }
+
+func (t *token) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	return jsonv2.UnmarshalDecode(d, &t.next)
+}
 
 func (oneWay) MarshalText() ([]byte, error) { return nil, nil }
 
@@ -25,6 +36,7 @@ func TestCheck_AcceptsLosslessTypes(t *testing.T) {
 	for i, problems := range [][]string{
 		Check[int64](), Check[string](), Check[[]byte](), Check[struct{}](), Check[*time.Time](), Check[tree](),
 		Check[map[int][]key](), Check[map[time.Time]*big.Int](), Check[json.RawMessage](), Check[struct{ time.Time }](),
+		Check[json.Number](), Check[token](),
 		Check[struct {
 			key
 
@@ -53,6 +65,11 @@ func TestCheck_RejectsLossyTypes(t *testing.T) {
 		}](),
 		"cursor embeds time.Time": Check[struct {
 			time.Time
+
+			ID int
+		}](),
+		"cursor embeds json.Number": Check[struct {
+			json.Number
 
 			ID int
 		}](),
