@@ -12,6 +12,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -136,7 +137,10 @@ func withOnSkip(pool *pgxpool.Pool) consumer.Handler[[]byte] {
 
 // deadLetter returns the columns of a dead letter.
 func deadLetter(e event, cause error) []any {
-	return []any{e.Partition.ID, e.Position.Generation(), e.Position.SequenceNumber(), e.Value, cause.Error()}
+	// The error may quote the event, and Postgres accepts neither NUL nor invalid UTF-8 in a text column.
+	reason := strings.ToValidUTF8(strings.ReplaceAll(cause.Error(), "\x00", "?"), "?")
+
+	return []any{e.Partition.ID, e.Position.Generation(), e.Position.SequenceNumber(), e.Value, reason}
 }
 
 // inBatch writes the payments and the dead letters of a batch in one round trip.

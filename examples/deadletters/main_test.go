@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/consumer"
 	"github.com/tenure-go/tenure/consumer/tenuretest"
 	"github.com/tenure-go/tenure/integration/testkit/pgtest"
 )
@@ -53,4 +55,30 @@ func TestConsume_KeepsEachEventInOneTable(t *testing.T) {
 			}, time.Minute, 20*time.Millisecond)
 		})
 	}
+}
+
+func TestDeadLetter_IsStoredIfErrorQuotesBinaryData(t *testing.T) {
+	t.Parallel()
+
+	server, err := pgtest.New()
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, server.Close()) })
+
+	name, err := server.NewDatabase()
+	require.NoError(t, err)
+
+	pool, err := pgxpool.New(t.Context(), server.URL(name))
+	require.NoError(t, err)
+	t.Cleanup(pool.Close)
+
+	_, err = pool.Exec(t.Context(), tables)
+	require.NoError(t, err)
+
+	bad := event{Partition: &consumer.Partition{ID: "0"}, Value: []byte("EU\x00\xa3")}
+	_, err = pool.Exec(t.Context(), insertDeadLetter, deadLetter(bad, errors.New("no currency: "+string(bad.Value)))...)
+	require.NoError(t, err)
+
+	var reason string
+	require.NoError(t, pool.QueryRow(t.Context(), `select error from dead_letters`).Scan(&reason))
+	require.Equal(t, "no currency: EU??", reason)
 }
