@@ -5,6 +5,7 @@ package gateway
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -57,6 +58,40 @@ func TestCheckpoint_ClientStartsAtResetOrImportedPosition(t *testing.T) {
 		c.awaitEvent("checkpointed", 12)
 		f.verifyOutcome([]string{"0-12", "5-12", "10-12", "8-12"})
 	})
+}
+
+// This is the recipe in docs/migration.md, "Checkpoints without an offset".
+func TestImport_AddsOffsetToCheckpointWithGeneration(t *testing.T) {
+	t.Parallel()
+	f := newFleetAt(t, hubsim.Options{Partitions: 1, Events: 40})
+	group := f.group().String()
+
+	run := func(input string, args ...string) string {
+		out, err := f.runCheckpoint(input, args...)
+		require.NoError(t, err, out)
+
+		return out
+	}
+
+	export := func() string {
+		file := filepath.Join(t.TempDir(), "checkpoints.jsonl")
+		run("", "export", group, file)
+		line, err := os.ReadFile(file)
+		require.NoError(t, err)
+
+		return string(line)
+	}
+
+	run(`{"group":"`+group+`","partition":"0","sequence_number":7}`, "import", group, "-", "--source", "eventhubs")
+	run("", "reset", group, "0", "--to", "sequence:4", "--no-offset")
+
+	const offset = `"offset":"\d+"`
+	exported := export()
+	require.Contains(t, exported, `"generation":"`)
+	require.NotRegexp(t, offset, exported)
+
+	run(exported, "import", group, "-", "--source", "eventhubs")
+	require.Regexp(t, offset, export())
 }
 
 // The client has the SDK's default start position, which is the latest event, and its gateway has no --start.

@@ -44,7 +44,7 @@ func (c *Client) PositionBefore(ctx context.Context, partition string, at time.T
 }
 
 // Complete fills in a checkpoint's generation and offset if they are missing. The Processors of most SDKs need the
-// offset to resume. A checkpoint past the partition's last event belongs to an earlier hub and is returned unchanged.
+// offset to resume. A checkpoint of an earlier hub is returned unchanged. That includes one past the partition's end.
 func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Checkpoint, error) {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
@@ -57,7 +57,8 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 
 	number := record.NullableNumber(at.Position)
 	isPastEnd := number != nil && *number > properties.LastEnqueuedSequenceNumber
-	if at.Position.Generation() != "" || isPastEnd {
+	isOfEarlierHub := at.Position.Generation() != "" && at.Position.Generation() != c.Generation()
+	if isOfEarlierHub || isPastEnd {
 		return at, nil
 	}
 
