@@ -13,7 +13,7 @@ func processors() []Defect {
 				`client.storeUntil(run, client.reading.Done(), failures)`),
 		}, Finder{hubs, "TestProcessorChaos_DeploysRepeatNothing"}},
 		{"Processor: a client returns events while the lease is in doubt", []build.Edit{
-			edit(adapter, "processor_reader.go", `handler: handler,`, `handler: context.WithoutCancel(handler),`),
+			edit(adapter, "processor_reader.go", `handler:  handler,`, `handler: context.WithoutCancel(handler),`),
 		}, Finder{hubs, "TestNewProcessor_ReturnsNoEventsAfterTakeover"}},
 		{"Processor: a link outranks the SDK's Processors of its group", []build.Edit{
 			edit(adapter, "processor_reader.go", `r.run.HasNonMembers()`, `false`),
