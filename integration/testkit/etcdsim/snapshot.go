@@ -20,8 +20,9 @@ func (e *Etcd) Snapshot() Snapshot {
 	return Snapshot{records: e.records.clone(), revision: e.kv.Rev(), restores: e.restores}
 }
 
-// Restore returns to a snapshot, with the bump that docs/runbooks/etcd-restore.md prescribes: a billion for each restore
-// since the snapshot was taken, including this one. Keys get their old ModRevisions back, and leases their full TTL.
+// Restore returns to a snapshot, with the bump that docs/runbooks/etcd-restore.md prescribes: a billion for each
+// restore since the snapshot was taken, including this one. Keys get their old ModRevisions back, and leases their full
+// TTL.
 //
 // It takes no time and closes no connection. For the documented procedure, call [Etcd.Stop] a TTL earlier, and
 // [Etcd.Start] afterwards.
