@@ -546,6 +546,12 @@ func (w *world) restoreEtcd(s step) {
 	w.restoring = true
 	defer func() { w.restoring = false }()
 
+	// Members take a backup without their group for a loss, which the model follows only in emptyEtcd.
+	lacksGroup := func(g *group) bool { return (g.hasOnlyMembers() || g.spec.Mixed) && g.records["control/kind"] == "" }
+	if !w.eventually(time.Minute, func() bool { return !slices.ContainsFunc(w.groups, lacksGroup) }) {
+		return
+	}
+
 	takenAt := w.now()
 	backup := w.etcd.Snapshot()
 	w.sleep(s.For.get())
