@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 	"github.com/tenure-go/tenure/integration/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/etcd/etcdrpc"
 )
 
 // Each renewal reads a key. A keeper that may not read it would lose one lease after another, so it does not start.
@@ -185,6 +186,21 @@ func TestAuth_ConcurrentRequestsAuthenticateOnce(t *testing.T) {
 		require.Len(t, response.Events, 1)
 	}
 
+	require.EqualValues(t, 2, authentications.Load())
+}
+
+// An etcd that is replaced between two requests breaks nothing, so only the caller knows that the token is worthless.
+func TestAuth_ReplaceTokenIgnoresRecentToken(t *testing.T) {
+	t.Parallel()
+
+	cluster := etcdtest.Start(t)
+	etcdtest.EnableAuth(t, cluster.Client(t), testPassword)
+	client, authentications := newRootClient(t, cluster, withDialOptions)
+
+	etcdrpc.RenewToken(testContext(t), client)
+	require.EqualValues(t, 1, authentications.Load())
+
+	etcdrpc.ReplaceToken(testContext(t), client)
 	require.EqualValues(t, 2, authentications.Load())
 }
 

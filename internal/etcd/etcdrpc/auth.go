@@ -53,6 +53,16 @@ func RenewToken(ctx context.Context, client *clientv3.Client) {
 	_, _ = pb.NewLeaseClient(client.ActiveConnection()).LeaseKeepAlive(ctx)
 }
 
+// ReplaceToken is [RenewToken] for a caller that knows that etcd has lost its data, so that not even a recent token may
+// be reused. If etcd was replaced between two requests, no gRPC stream has broken and no dial has failed, and the
+// [Interceptor] cannot know.
+func ReplaceToken(ctx context.Context, client *clientv3.Client) {
+	RenewToken(context.WithValue(ctx, replacesToken{}, true), client)
+}
+
+// replacesToken marks the context of [ReplaceToken]. Nothing else reaches the request that etcd's client then sends.
+type replacesToken struct{}
+
 // Interceptor shares authentications among a client's requests and gRPC streams.
 type Interceptor struct {
 	inFlight singleflight.Group // the authentications in progress, by account
@@ -104,6 +114,10 @@ func (l *Interceptor) InterceptRequest(
 		}
 
 		return err
+	}
+
+	if ctx.Value(replacesToken{}) != nil {
+		l.expire(l.latestNumber())
 	}
 
 	// Start an authentication, or join the one in progress. It may outlive this call, so it uses neither the caller's
