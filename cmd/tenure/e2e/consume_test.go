@@ -197,6 +197,35 @@ func TestConsume_RejectsGroupOfStoppedProgram(t *testing.T) {
 	f.operate(consume).require(t, exitOK)
 }
 
+func TestConsume_RejectsImportedGroup(t *testing.T) {
+	testkit.SkipUnlessIntegration(t) // It takes several seconds.
+	t.Parallel()
+	f := newFleet(t, 1)
+	folder := folderWith(t, map[string]string{"0": "one\n"})
+	consume := "consume --group orders/billing --exit-at-end --source files:" + folder
+	backup := filepath.Join(t.TempDir(), "backup.jsonl")
+
+	// The group is restored from a backup, and an event is waiting for its fleet.
+	f.operate(consume).require(t, exitOK)
+	f.operate("checkpoint export orders/billing "+backup).require(t, exitOK)
+	f.operate("group delete local/orders/billing").require(t, exitOK)
+	f.operate("checkpoint import local/orders/billing "+backup).require(t, exitOK)
+	require.NoError(t, os.WriteFile(filepath.Join(folder, "0"), []byte("one\ntwo\n"), 0o600))
+
+	// An operator who wants to see that event does not take it.
+	refused := f.operate(consume)
+	refused.require(t, exitUsage, "were imported", "--share-group", "tenure peek")
+	require.Empty(t, refused.stdout)
+
+	// If the fleet is the command itself, it needs the flag only once.
+	require.Contains(t, f.operate(consume+" --share-group").stdout, `"body":"two"`)
+	f.operate(consume).require(t, exitOK)
+
+	// An import into a group that it has used needs none.
+	f.operate("checkpoint import local/orders/billing --allow-rewind "+backup).require(t, exitOK)
+	require.Contains(t, f.operate(consume).stdout, `"body":"two"`)
+}
+
 func (s *seen) start(args ...string) *runner {
 	s.t.Helper()
 	return (&fleet{t: s.t, endpoints: s.endpoints}).start(args...)
