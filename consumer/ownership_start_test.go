@@ -773,3 +773,24 @@ func TestStart_WithoutCheckpointIsLoggedOnce(t *testing.T) {
 		})
 	}
 }
+
+// Somebody deletes the checkpoint of a running consumer that has a backlog.
+func TestStart_WarnsEachTimeItPassesOverEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 9)
+		s.start = consumer.StartAtLatest
+		w.start(s, w.each(takes(time.Second)), options{})
+		w.requireCheckpoint(9)
+
+		s.set("a", 0, 999)
+		w.awaitHandled(3)
+
+		client, _ := w.Client()
+		_, err := client.Delete(w.ctx, keyOf("checkpoint", "0"))
+		require.NoError(t, err)
+
+		w.await("it has started again", func() bool { return w.checkpoint().SequenceNumber == 999 })
+		require.Less(t, len(w.handled()), 990)
+		require.Len(t, w.logged("group has no checkpoint, passing over"), 2)
+	})
+}
