@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/driver/stall"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/validate"
@@ -141,7 +142,7 @@ func (c *Consumer) runUntil(ctx context.Context, end *streamEnd) error {
 		awaited <- end.await(running)
 	}()
 
-	err := c.run(running)
+	err := c.run(stall.Checked(running, ctx))
 	stop()
 	err = errors.Join(err, <-awaited)
 

@@ -16,21 +16,27 @@ import (
 )
 
 // A login with a wrong password must not be tried more often because there are more processes, or because they are
-// replaced during the calls or between them.
+// replaced. Only a call that fails during a shutdown is not counted.
 func TestMaxAttempts_HoldsForGroup(t *testing.T) {
 	t.Parallel()
-	for _, lifetime := range []time.Duration{1200 * time.Millisecond, 2500 * time.Millisecond, time.Hour} {
+	for _, lifetime := range []time.Duration{1500 * time.Millisecond, 2500 * time.Millisecond, time.Hour} {
 		t.Run(lifetime.String(), func(t *testing.T) {
 			run(t, 1, func(t *testing.T, f *fleet) {
 				var logins tally
-				login := Whole(func(ctx context.Context, part Part) error {
-					logins.add(part.ID)
-					return errors.Join(work(ctx, time.Second), errBroken)
-				})
 
 				var failed *Error
 				for deploy := 0; failed == nil; deploy++ {
 					require.Less(t, deploy, 20)
+
+					stopsAt := time.Now().Add(lifetime)
+					login := Whole(func(ctx context.Context, part Part) error {
+						err := errors.Join(work(ctx, time.Second), errBroken)
+						if time.Now().Before(stopsAt) {
+							logins.add(part.ID)
+						}
+
+						return err
+					})
 
 					var all []*process
 					for i := range 3 {

@@ -22,6 +22,9 @@ expires, or when ownership is lost. Such a call is repeated later, whatever it r
 interrupts, or whose result did not reach etcd before the crash. A call that takes more than half the drain timeout is
 logged as a warning, and appears in "tenure partition list" and "tenure doctor".
 
+A call that fails during a shutdown uses no attempt, even with a permanent error, because its destination may be
+stopping with the process.
+
 A crash counts as an attempt of every part that was running in the process. After two crashes, or after one if only one
 attempt is left, a part runs in isolation, so that a part that needs too much memory does not fail the others.
 

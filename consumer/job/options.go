@@ -29,8 +29,8 @@ type Options struct {
 
 	// MaxAttempts is how many calls a part gets without storing a step before it fails permanently. The count belongs
 	// to the group: it includes calls in other processes and calls that died with their process. Calls that return a
-	// transient error, or that are canceled by the drain timeout or the loss of the part, do not count. Defaults to 10,
-	// which takes up to four minutes.
+	// transient error, that fail during a shutdown, or that are canceled by the drain timeout or the loss of the part,
+	// do not count. Defaults to 10, which takes up to four minutes.
 	MaxAttempts int
 
 	// RetryDelay is the delay before the first retry of a call. It doubles with each consecutive failure, up to a

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/integration/testkit"
 	"github.com/tenure-go/tenure/integration/testkit/etcdsim"
@@ -185,4 +186,32 @@ func TestDrain_OfAbsentMemberMovesItsPartsOnce(t *testing.T) {
 		<-time.After(5 * time.Minute)
 		require.Equal(t, before.Ownerships, f.mirror.Snapshot().Ownerships)
 	})
+}
+
+// The destination's proxy stops together with the process, during the part's only attempt.
+func TestShutdown_FailedCallFailsNoPart(t *testing.T) {
+	for name, failure := range map[string]error{"unmarked": errBroken, "permanent": tenure.Permanent(errBroken)} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, func(t *testing.T, f *fleet) {
+				begun := make(chan struct{})
+				stopped := make(chan struct{})
+				first := f.start("a", Whole(func(context.Context, Part) error {
+					close(begun)
+					<-stopped
+
+					return failure
+				}), maxAttempts(1))
+
+				<-begun
+				first.stop()
+				close(stopped)
+				require.ErrorIs(t, first.result(), context.Canceled)
+
+				// The next process runs the part, although it retries no failed ones.
+				var count tally
+				require.NoError(t, f.start("b", count.handler(), maxAttempts(1), withoutRetry).result())
+				require.Equal(t, once("0"), count.all())
+			})
+		})
+	}
 }

@@ -75,8 +75,8 @@ func (p *part) partAttemptsAreLimited(c *call) {
 }
 
 // A part fails only after a permanent error or MaxAttempts failures. Transient errors are none, nor are those of an
-// unhealthy member, see mustExcuse. A crash or a fault of etcd can cost an attempt even before its call begins, and can
-// lose the step that has refreshed the attempts.
+// unhealthy or stopping member, see mustExcuse. A crash or a fault of etcd can cost an attempt even before its call
+// begins, and can lose the step that has refreshed the attempts.
 func (p *part) partsFailOnlyAfterAttempts() {
 	w, tries := p.world(), p.tries
 
@@ -93,7 +93,7 @@ func (p *part) partsFailOnlyAfterAttempts() {
 	}
 
 	failures := count(tries, func(t *try) bool { return t.mayCount })
-	isPermanent := slices.ContainsFunc(tries, func(t *try) bool { return t.fault.is(failPermanent) })
+	isPermanent := slices.ContainsFunc(tries, func(t *try) bool { return t.mayCount && t.fault.is(failPermanent) })
 	limit := p.p.group.spec.Program.maxAttempts()
 	p.p.expectf(isPermanent || failures >= limit || w.excuses(limitPartCrash, failures+faults >= limit),
 		"it fails after %d failures: %s", failures, p.finished().Error)

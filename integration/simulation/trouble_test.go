@@ -46,17 +46,24 @@ func (m *member) recordCheck(began time.Duration, hasFailed bool, ended error) {
 	}
 }
 
-// mustExcuse reports whether a call that fails now must use no attempt, because the member knows that it is unhealthy.
-// A check that returns in the same instant may come before or after it, so this leaves a margin of one check.
+// mustExcuse reports whether a call that fails now must use no attempt, because the member is stopping, or knows that
+// it is unhealthy. A check that returns in the same instant may come before or after it, so this leaves a margin of one
+// check.
 func (m *member) mustExcuse(how failure) bool {
 	t, now := m.trouble, m.process.w.now()
 	isKnown := t.failedAt > 0 && t.failedAt < now && t.passes < passesToRecover-1
 
-	return how != failPermanent && isKnown && now < t.began+excusedFor
+	return m.isStopping() || (how != failPermanent && isKnown && now < t.began+excusedFor)
 }
 
-// mayExcuse reports whether such a call may use no attempt, because the member may be unhealthy.
+func (m *member) isStopping() bool { return m.process.state == processStopping }
+
+// mayExcuse reports whether such a call may use no attempt, because the member is stopping or may be unhealthy.
 func (m *member) mayExcuse(how failure) bool {
+	if m.isStopping() {
+		return true
+	}
+
 	if m.options.Check == nil || how == failPermanent {
 		return false
 	}
