@@ -15,7 +15,7 @@ func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It takes several seconds.
 	t.Parallel()
 	f := newFleet(t, 1)
-	dir := folderWith(t, map[string]string{"a": "one\ntw", "empty": ""})
+	dir := folderWith(t, map[string]string{"a": "one\n", "empty": ""})
 
 	prints := func(bodies ...string) {
 		r := f.consumeFiles(dir, "--exit-at-end")
@@ -24,10 +24,9 @@ func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
 		require.NoError(t, r.ended())
 	}
 
-	// An unfinished line is left for a later run.
 	prints("one")
 	prints()
-	appendTo(t, filepath.Join(dir, "a"), "o\n")
+	appendTo(t, filepath.Join(dir, "a"), "two\n")
 	prints("two")
 
 	// Another file with as many lines is not at its end.
@@ -38,6 +37,24 @@ func TestConsumeToEnd_PrintsWhatFilesHaveGained(t *testing.T) {
 	f.operate("checkpoint truncate orders/billing a --after -1").require(t, exitOK)
 	f.operate("partition resume orders/billing a").require(t, exitOK)
 	prints("uno", "dos")
+}
+
+func TestConsumeToEnd_FailsIfLastLineHasNoNewline(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	dir := folderWith(t, map[string]string{"a": "one\ntwo"})
+
+	r := f.consumeFiles(dir, "--exit-at-end")
+	r.printsNext("one")
+	require.Empty(t, r.remainingOutput())
+	r.requireExit(exitFailure, "has no newline, in: a", "append a newline")
+
+	// The operator follows the advice, and gets only that line.
+	appendTo(t, filepath.Join(dir, "a"), "\n")
+	r = f.consumeFiles(dir, "--exit-at-end")
+	r.printsNext("two")
+	require.Empty(t, r.remainingOutput())
+	require.NoError(t, r.ended())
 }
 
 func TestConsumeToEnd_FailsIfStoppedEarlier(t *testing.T) {

@@ -65,9 +65,10 @@ End: With --exit-at-end, the command exits once the group's checkpoints cover al
 stream had at its start, and may print later ones too. Only then is its status 0. After a signal,
 it is 130. It waits for partitions that are paused, failing or deleted, and for etcd and Event Hubs,
 so use "timeout" in a script. If only standard error is a terminal, it shows its progress there. A
-last line without a newline is left for a later run. If a file has shrunk or was replaced since the
-last run, the command pauses it, and fails before it prints anything. To keep the group from paging
-between runs, use "tenure group stuck-after".
+last line without a newline is left for a later run. The command then fails, or only warns if that
+file was written during the run. If a file has shrunk or was replaced since the last run, the
+command pauses it, and fails before it prints anything. To keep the group from paging between runs,
+use "tenure group stuck-after".
 
 Shutdown: On the first SIGINT, SIGTERM or other stop signal, the command prints and checkpoints its
 current events and releases its partitions. A second signal makes it exit immediately. With

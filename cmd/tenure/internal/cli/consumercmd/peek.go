@@ -31,8 +31,9 @@ peeking. That is best in any case, because a consumer group allows only five rea
 If the connection string has an EntityPath, --group defaults to that event hub and $Default.
 
 Files: With --source files:DIR, each file in the directory is a partition, and each complete line is
-an event. Files need no --group. --from takes earliest, latest or sequence:N, where N is a line
-number, starting at 0.`
+an event. A last line without a newline is omitted with a warning, or awaited with --follow. Files
+need no --group. --from takes earliest, latest or sequence:N, where N is a line number, starting
+at 0.`
 
 const peekExamples = `  # Print the last 10 events of each partition of the event hub orders
   export EVENTHUB_CONNECTION_STRING='Endpoint=sb://...'
