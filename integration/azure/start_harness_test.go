@@ -143,6 +143,19 @@ func (g *gateway) claim(f *fixture, partition string) bool {
 	return len(won) == 1
 }
 
+// listsAsOwn reports whether a partition is listed under the client's owner ID.
+func (g *gateway) listsAsOwn(f *fixture, partition string) bool {
+	g.t.Helper()
+
+	group := f.parsedGroup()
+	listed, err := g.store.ListOwnership(g.t.Context(), group.Namespace, group.Stream, group.Name, nil)
+	require.NoError(g.t, err)
+
+	return slices.ContainsFunc(listed, func(o azeventhubs.Ownership) bool {
+		return o.PartitionID == partition && o.OwnerID == g.probes
+	})
+}
+
 // requireStart claims a partition, and compares the sequence number after which a Processor would start.
 func (g *gateway) requireStart(f *fixture, partition string, want int64) {
 	g.t.Helper()

@@ -129,7 +129,7 @@ func TestGateway_IdentityFindsRecreatedHub(t *testing.T) {
 	f.hub.Recreate(4)
 	f.hub.Append("0", 30)
 
-	// No request waits for the hub, so a reader starts at the deleted hub's checkpoint, and stores its own.
+	// The hub does not respond in time, so a reader starts at the deleted hub's checkpoint, and stores its own.
 	f.network.Cut()
 	g := f.startGateway()
 	g.requireStart(f, "0", 9)
@@ -140,6 +140,19 @@ func TestGateway_IdentityFindsRecreatedHub(t *testing.T) {
 	f.network.Heal(faultproxy.DeliverHeld)
 	f.await("the gateway lists the new hub's start", func() bool { return g.start(f, "0") == -1 })
 	require.ErrorContains(t, g.checkpoint(f, "0", 13), "ConditionNotMet")
+}
+
+// Go and Python count the partitions only once. They read an added one because it is listed as theirs.
+func TestGateway_IdentityFindsAddedPartition(t *testing.T) {
+	t.Parallel()
+	f := newOldHub(t)
+	f.useIdentity(hubsim.ManagedIdentity(t))
+	g := f.startGateway("--start=earliest")
+	g.requireStart(f, "0", -1)
+
+	f.hub.Grow(5)
+	f.await("the gateway offers the added partition", func() bool { return g.listsAsOwn(f, "4") })
+	g.requireStart(f, "4", -1)
 }
 
 func TestGateway_WithoutIdentityLeavesHubAlone(t *testing.T) {

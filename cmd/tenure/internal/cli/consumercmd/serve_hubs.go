@@ -35,7 +35,7 @@ type hubClients struct {
 
 func newHubClients(from hubconn.Credentials, authFailures *authfail.Log, log *zap.Logger) *hubClients {
 	h := &hubClients{from: from, authFailures: authFailures, log: log, clients: make(map[tenure.Group]openedHub)}
-	h.identity = &identityWatch{ask: h.askWithIdentity, log: loglimit.New(log), generations: make(map[tenure.Group]string)}
+	h.identity = &identityWatch{ask: h.askWithIdentity, log: loglimit.New(log), hubs: make(map[tenure.Group]*watchedHub)}
 
 	return h
 }
@@ -88,22 +88,27 @@ func (h *hubClients) open(group tenure.Group) (*hubconn.Client, error) {
 	return client, err
 }
 
-// describe returns the partition IDs of a group's event hub, and its creation time, which distinguishes it from a
-// deleted hub of the same name. Both are empty if the hub does not respond.
-//
-// Without a connection string it does not wait for the hub. It then returns no IDs, which would be out of date.
-func (h *hubClients) describe(ctx context.Context, group tenure.Group) (ids []string, generation string) {
+// hubDescription is what an event hub has reported about itself. It is zero if the hub has not responded.
+type hubDescription struct {
+	ids        []string
+	generation string // its creation time, which distinguishes it from a deleted hub of the same name
+	isCurrent  bool   // the hub was asked just now; otherwise it may have gained partitions since
+}
+
+// describe describes a group's event hub. Without a connection string, it returns the latest result of the
+// [identityWatch].
+func (h *hubClients) describe(ctx context.Context, group tenure.Group) hubDescription {
 	if h.from.ConnectionString == "" {
 		if !h.from.TokenHosts.AllowsHub(group.Namespace) {
-			return nil, ""
+			return hubDescription{}
 		}
 
-		return nil, h.identity.generation(ctx, group)
+		return h.identity.describe(ctx, group)
 	}
 
 	client, err := h.client(group)
 	if err != nil {
-		return nil, ""
+		return hubDescription{}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
@@ -112,10 +117,10 @@ func (h *hubClients) describe(ctx context.Context, group tenure.Group) (ids []st
 	properties, err := client.HubProperties(ctx, time.Now())
 	if err != nil {
 		warnOfSilentHub(h.log, group, err)
-		return nil, ""
+		return hubDescription{}
 	}
 
-	return properties.PartitionIDs, client.Generation()
+	return hubDescription{ids: properties.PartitionIDs, generation: client.Generation(), isCurrent: true}
 }
 
 func warnOfSilentHub(log *zap.Logger, group tenure.Group, err error) {
@@ -123,24 +128,24 @@ func warnOfSilentHub(log *zap.Logger, group tenure.Group, err error) {
 		zap.String("event_hub", group.Stream), zap.Error(err))
 }
 
-// askWithIdentity returns the creation time of a group's event hub.
-func (h *hubClients) askWithIdentity(ctx context.Context, group tenure.Group) (string, error) {
+// askWithIdentity queries a group's event hub.
+func (h *hubClients) askWithIdentity(ctx context.Context, group tenure.Group) (hubDescription, error) {
 	client, err := h.client(group)
 	if err != nil {
-		return "", err
+		return hubDescription{}, err
 	}
 
 	// The SDK connects before it asks for a token. A machine without an identity has no business with the hub.
 	if err := h.from.CheckIdentity(ctx); err != nil {
-		return "", err
+		return hubDescription{}, err
 	}
 
 	properties, err := client.GetEventHubProperties(ctx, nil)
 	if err != nil {
-		return "", err
+		return hubDescription{}, err
 	}
 
-	return hubclient.GenerationOf(properties), nil
+	return hubDescription{ids: properties.PartitionIDs, generation: hubclient.GenerationOf(properties)}, nil
 }
 
 // groupHub is the event hub of a group, for package sdkstart. Each query waits for at most hubTimeout.

@@ -24,50 +24,70 @@ const (
 	identityTimeout = time.Minute
 )
 
-// identityWatch learns the creation times of event hubs with the Azure identity. It asks in the background: the machine
-// may have no identity, or not the program's, and finding that out takes seconds, for which running groups must not
-// wait.
+// identityWatch describes event hubs with the Azure identity. It asks in the background: the machine may have no
+// identity, or not the program's, and finding that out takes seconds, which each request must not wait for.
 //
-// So a reader may start at a deleted hub's checkpoint before the first response. Its own checkpoints then name the
-// deleted hub too, and the store rejects them once it knows better. The next reader starts at the new hub's first
-// event.
+// Requests wait only for a hub's first query, until hubTimeout after its start. Otherwise a program that is restarted
+// because its hub was recreated would open the deleted hub's checkpoints again, and be stopped again.
+//
+// If that query is slower, a reader may still start at such a checkpoint. Its own checkpoints then name the deleted hub
+// too, and the store rejects them once it knows better. The next reader starts at the new hub's first event.
 type identityWatch struct {
-	ask func(ctx context.Context, group tenure.Group) (generation string, err error)
+	ask func(ctx context.Context, group tenure.Group) (hubDescription, error)
 	log *zap.Logger
 
-	mu          sync.Mutex
-	generations map[tenure.Group]string // by namespace and event hub; "" unless the latest query has succeeded
-	stops       []func()                // of the goroutines, one for each entry of generations
+	mu    sync.Mutex
+	hubs  map[tenure.Group]*watchedHub // by namespace and event hub
+	stops []func()                     // of the goroutines, one for each entry of hubs
 }
 
-// generation returns the creation time of a group's hub, or "" if it is unknown. The first call starts the queries.
-func (w *identityWatch) generation(ctx context.Context, group tenure.Group) string {
+// watchedHub is the state of one hub's queries.
+type watchedHub struct {
+	latest     hubDescription // guarded by the watch's mutex; zero unless the latest query has succeeded
+	asked      chan struct{}  // closed after the first query
+	awaitUntil time.Time      // how long requests wait for that
+}
+
+// describe returns the result of the latest query of a group's hub. The first call starts the queries.
+func (w *identityWatch) describe(ctx context.Context, group tenure.Group) hubDescription {
+	w.mu.Lock()
+	hub := w.hubs[hubOf(group)]
+	if hub == nil {
+		hub = &watchedHub{asked: make(chan struct{}), awaitUntil: time.Now().Add(hubTimeout)}
+		w.hubs[hubOf(group)] = hub
+		w.stops = append(w.stops,
+			background.Start(context.WithoutCancel(ctx), func(ctx context.Context) { w.watch(ctx, group, hub) }))
+	}
+
+	w.mu.Unlock()
+
+	select {
+	case <-hub.asked:
+	case <-time.After(time.Until(hub.awaitUntil)):
+	case <-ctx.Done():
+	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	generation, isWatched := w.generations[hubOf(group)]
-	if !isWatched {
-		w.generations[hubOf(group)] = ""
-		w.stops = append(w.stops,
-			background.Start(context.WithoutCancel(ctx), func(ctx context.Context) { w.watch(ctx, group) }))
-	}
-
-	return generation
+	return hub.latest
 }
 
 // watch queries a group's hub until ctx is canceled.
-func (w *identityWatch) watch(ctx context.Context, group tenure.Group) {
+func (w *identityWatch) watch(ctx context.Context, group tenure.Group, hub *watchedHub) {
+	markAsked := sync.OnceFunc(func() { close(hub.asked) })
 	hasResponded := false
 	backoff := identityMinBackoff
 
 	for {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
-		generation, err := w.ask(bounded, group)
+		latest, err := w.ask(bounded, group)
 		cancel()
 
 		w.mu.Lock()
-		w.generations[hubOf(group)] = generation
+		hub.latest = latest
 		w.mu.Unlock()
+		markAsked()
 
 		pause := identityInterval
 		switch {
@@ -91,7 +111,7 @@ func (w *identityWatch) watch(ctx context.Context, group tenure.Group) {
 	}
 }
 
-// close ends the queries. No call of generation may follow.
+// close ends the queries. No call of describe may follow.
 func (w *identityWatch) close() {
 	w.mu.Lock()
 	stops := w.stops

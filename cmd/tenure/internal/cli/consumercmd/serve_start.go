@@ -84,12 +84,13 @@ func (s *groupStarts) startAtLatest(ctx context.Context, group tenure.Group) err
 
 // firstEvent returns the first checkpoint of a partition, unless the hub is known to lack that partition.
 func (s *groupStarts) firstEvent(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
-	existing, generation := s.hubs.describe(ctx, group)
-	if len(existing) > 0 && !slices.Contains(existing, id) {
-		return tenure.Position{}, fmt.Errorf("the event hub has no partition %.128q, only %v", id, existing)
+	// Cached IDs would refuse a partition that has just been added.
+	hub := s.hubs.describe(ctx, group)
+	if hub.isCurrent && !slices.Contains(hub.ids, id) {
+		return tenure.Position{}, fmt.Errorf("the event hub has no partition %.128q, only %v", id, hub.ids)
 	}
 
-	return record.BeforeFirst().WithGeneration(generation), nil
+	return record.BeforeFirst().WithGeneration(hub.generation), nil
 }
 
 // firstEventUnlessNew is firstEvent, but stops the command in a new group. No default is right there: the first event
