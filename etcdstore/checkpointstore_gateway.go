@@ -96,6 +96,23 @@ func (g gatewayStore) Owned() []tenure.Ownership {
 	return owned
 }
 
+func (g gatewayStore) InDeletedHubs() []tenure.Group {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	var stale []tenure.Group
+	for name, group := range g.groups {
+		for _, r := range group.readers {
+			if r.arbiter.isNewHub(group.hub) && r.ownership.isKept() {
+				stale = append(stale, name)
+				break
+			}
+		}
+	}
+
+	return stale
+}
+
 func (g gatewayStore) Release(ctx context.Context, ownerships ...tenure.Ownership) (int, error) {
 	ctx, cancel := g.store.releaseContext(ctx)
 	defer cancel()

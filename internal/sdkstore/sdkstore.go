@@ -56,7 +56,7 @@ type Options struct {
 // A renewal is never confirmed from memory, or it and another process's claim with the same ETag could both win.
 //
 // The methods that are not public require groups whose names are folded already.
-type Store interface {
+type Store interface { //nolint:interfacebloat // It has one implementation, and only hides methods from the API.
 	ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error)
 	ListCheckpoints(ctx context.Context, group tenure.Group) ([]tenure.Checkpoint, error)
 	UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error
@@ -79,6 +79,10 @@ type Store interface {
 
 	// Owned returns the ownerships that the process has in all groups, as far as it knows. It sends no request.
 	Owned() []tenure.Ownership
+
+	// InDeletedHubs returns the groups in which the process owns a partition, as far as it knows, whose checkpoint it has
+	// not listed since the event hub was found to be recreated. It sends no request.
+	InDeletedHubs() []tenure.Group
 
 	// Release deletes the process's ownerships of partitions, and returns how many. It ignores those that were lost, and
 	// those whose ETag predates a later claim. It keeps trying for up to 2 s after ctx is canceled.
