@@ -24,6 +24,7 @@ type consumer struct {
 	hub       *azeventhubs.ConsumerClient
 	store     azeventhubs.CheckpointStore
 	batchSize int
+	maxWait   time.Duration // for a batch
 	handle    func(context.Context, *azeventhubs.ProcessorPartitionClient, events) error
 }
 
@@ -40,6 +41,7 @@ func main() {
 		hub:       must(azeventhubs.NewConsumerClientFromConnectionString(namespace, "", "$Default", nil)),
 		store:     must(checkpoints.NewBlobStore(blobs, nil)),
 		batchSize: 1,
+		maxWait:   time.Minute,
 		handle:    handle,
 	}
 	if len(os.Args) > 1 {
@@ -73,9 +75,14 @@ func (c *consumer) read(ctx context.Context, p *azeventhubs.ProcessorPartitionCl
 	defer p.Close(context.WithoutCancel(ctx))
 
 	for {
-		batch, err := p.ReceiveEvents(ctx, c.batchSize, nil)
-		if err != nil {
+		receiving, cancel := context.WithTimeout(ctx, c.maxWait)
+		batch, err := p.ReceiveEvents(receiving, c.batchSize, nil)
+		cancel()
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			return err
+		}
+		if len(batch) == 0 {
+			continue
 		}
 		if err := c.handle(ctx, p, batch); err != nil {
 			return err

@@ -14,6 +14,7 @@ import (
 // usages are variations of the consumer, after the SDK's samples and documentation.
 var usages = map[string]func(context.Context, *consumer){
 	"batches":      func(_ context.Context, c *consumer) { c.batchSize = 5 },
+	"short-wait":   func(_ context.Context, c *consumer) { c.maxWait = time.Second },
 	"health-check": func(ctx context.Context, c *consumer) { go repeat(ctx, c.checkHealth) },
 	"lag-monitor":  func(ctx context.Context, c *consumer) { go repeat(ctx, c.measureLag) },
 	"skip-backlog": skipBacklog,
