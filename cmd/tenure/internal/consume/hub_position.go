@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/record/seqset"
 )
 
@@ -41,55 +40,6 @@ func (c *Client) PositionBefore(ctx context.Context, partition string, at time.T
 	}
 
 	return tenure.At(next.SequenceNumber - 1), nil
-}
-
-// Complete fills in a checkpoint's generation and offset if they are missing. The Processors of most SDKs need the
-// offset to resume. A checkpoint of an earlier hub is returned unchanged. That includes one past the partition's end.
-func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Checkpoint, error) {
-	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
-	defer cancel()
-
-	// If PositionBefore has found the position, its query serves for this too.
-	properties, err := c.PartitionProperties(bounded, at.PartitionID, time.Now().Add(-hubTimeout))
-	if err != nil {
-		return at, c.explain(err)
-	}
-
-	number := record.NullableNumber(at.Position)
-	isPastEnd := number != nil && *number > properties.LastEnqueuedSequenceNumber
-	isOfEarlierHub := at.Position.Generation() != "" && at.Position.Generation() != c.Generation()
-	if isOfEarlierHub || isPastEnd {
-		return at, nil
-	}
-
-	at.Position = at.Position.WithGeneration(c.Generation())
-	switch {
-	case at.Position.Offset() != "":
-		// Nothing else is missing.
-	case *number < properties.BeginningSequenceNumber:
-		// The event has expired. Resume at the oldest retained one.
-		at.Position = at.Position.WithOffset("-1")
-	case *number == properties.LastEnqueuedSequenceNumber:
-		at.Position = at.Position.WithOffset(properties.LastEnqueuedOffset)
-	default:
-		// A link at the number of the first event may begin with older ones, which have expired.
-		start := azeventhubs.StartPosition{SequenceNumber: number, Inclusive: true}
-		if *number == properties.BeginningSequenceNumber {
-			start = azeventhubs.StartPosition{Earliest: new(true)}
-		}
-
-		event, err := c.receiveOne(ctx, at.PartitionID, start)
-		if err != nil {
-			return at, err
-		}
-
-		// In a compacted hub, the event may be missing.
-		if event.SequenceNumber == *number {
-			at.Position = at.Position.WithOffset(event.Offset)
-		}
-	}
-
-	return at, nil
 }
 
 // receiveOne receives the first event at a position. It disconnects the partition's owner only if Event Hubs refuses a

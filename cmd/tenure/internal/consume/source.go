@@ -62,6 +62,10 @@ type Stream interface {
 	// Complete fills in the parts of a checkpoint's position that the stream can look up.
 	Complete(ctx context.Context, checkpoint tenure.Checkpoint) (tenure.Checkpoint, error)
 
+	// Contradicts reports whether a checkpoint's number and offset, which it must both have, name different events. It
+	// returns false if the stream cannot tell, as when both events have expired, or the stream was recreated.
+	Contradicts(ctx context.Context, checkpoint tenure.Checkpoint) (bool, error)
+
 	Close(ctx context.Context) error
 }
 
