@@ -50,6 +50,10 @@ func (c *checker) value(path string, u use) {
 	case encodesItself(u):
 		c.methods(path, u.typ)
 	case kind == reflect.Struct:
+		if decodesItself(reflect.PointerTo(u.typ)) {
+			c.inherited(path, u.typ)
+		}
+
 		c.fields(path, u, make(map[string]string), make(map[reflect.Type]bool))
 	case kind == reflect.Slice, kind == reflect.Array:
 		c.value(path+"[]", use{typ: u.typ.Elem(), addressable: u.addressable || kind == reflect.Slice})
@@ -71,14 +75,20 @@ func (c *checker) methods(path string, t reflect.Type) {
 		c.addf("%s has a method that encodes it, but none that decodes it", path)
 	}
 
+	c.inherited(path, t)
+}
+
+// inherited checks the methods of embedded fields. A struct that embeds time.Time inherits its MarshalJSON, which drops
+// the struct's other fields. Reflection cannot tell whether the struct has a method of its own instead.
+func (c *checker) inherited(path string, t reflect.Type) {
 	if t.Kind() != reflect.Struct || t.NumField() == 1 {
 		return
 	}
 
-	// A struct that embeds time.Time inherits its MarshalJSON, which drops the struct's other fields.
 	for field := range t.Fields() {
-		if field.Anonymous && encodesItself(use{typ: field.Type, addressable: true}) {
-			c.addf("%s embeds %v, whose method encodes only that field", path, field.Type)
+		decodes := decodesItself(field.Type) || decodesItself(reflect.PointerTo(field.Type))
+		if field.Anonymous && (decodes || encodesItself(use{typ: field.Type, addressable: true})) {
+			c.addf("%s embeds %v, whose JSON methods would drop the other fields: give that field a name", path, field.Type)
 		}
 	}
 }
@@ -139,7 +149,8 @@ func decodesItself(t reflect.Type) bool {
 func isKey(t reflect.Type) bool {
 	zero := reflect.Zero(t)
 	isInteger := zero.CanInt() || zero.CanUint()
-	isText := implements[encoding.TextMarshaler](t) && implements[encoding.TextUnmarshaler](reflect.PointerTo(t))
+	encodesText := implements[encoding.TextMarshaler](t) || implements[encoding.TextAppender](t)
+	isText := encodesText && implements[encoding.TextUnmarshaler](reflect.PointerTo(t))
 
 	return t.Kind() == reflect.String || isInteger || isText
 }

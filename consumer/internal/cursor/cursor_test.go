@@ -22,7 +22,22 @@ type (
 
 	// token has the methods of encoding/json/v2, which encoding/json calls too.
 	token struct{ next int }
+
+	// lenient has only a method that decodes it.
+	lenient struct{ Name string }
+
+	// appended is a key of a map that has no MarshalText.
+	appended struct{ text string }
 )
+
+func (*lenient) UnmarshalJSONFrom(d *jsontext.Decoder) error { return d.SkipValue() }
+
+func (a appended) AppendText(to []byte) ([]byte, error) { return append(to, a.text...), nil }
+
+func (a *appended) UnmarshalText(text []byte) error {
+	a.text = string(text)
+	return nil
+}
 
 func (t token) MarshalJSONTo(to *jsontext.Encoder) error { return jsonv2.MarshalEncode(to, t.next) }
 
@@ -36,7 +51,7 @@ func TestCheck_AcceptsLosslessTypes(t *testing.T) {
 	for i, problems := range [][]string{
 		Check[int64](), Check[string](), Check[[]byte](), Check[struct{}](), Check[*time.Time](), Check[tree](),
 		Check[map[int][]key](), Check[map[time.Time]*big.Int](), Check[json.RawMessage](), Check[struct{ time.Time }](),
-		Check[json.Number](), Check[token](),
+		Check[json.Number](), Check[token](), Check[map[appended]int](),
 		Check[struct {
 			key
 
@@ -65,6 +80,11 @@ func TestCheck_RejectsLossyTypes(t *testing.T) {
 		}](),
 		"cursor embeds time.Time": Check[struct {
 			time.Time
+
+			ID int
+		}](),
+		"cursor embeds cursor.lenient": Check[struct {
+			lenient
 
 			ID int
 		}](),
