@@ -29,10 +29,14 @@ func (f *Files) checkLastLines(ctx context.Context, began time.Time) error {
 	var idle []string
 	for _, name := range names {
 		isUnfinished, written, err := f.endsMidLine(ctx, name)
+
+		// A time in the future, as in an unpacked archive, is no sign of a writer.
+		isIdle := written.Before(began) || written.After(time.Now())
+
 		switch {
 		case err != nil:
 			return err
-		case isUnfinished && written.Before(began):
+		case isUnfinished && isIdle:
 			idle = append(idle, name)
 		case isUnfinished:
 			f.warnOfLastLine(name)

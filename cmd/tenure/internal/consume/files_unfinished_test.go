@@ -46,12 +46,23 @@ func TestCheckLastLines_OnlyWarnsWhileFileIsWritten(t *testing.T) {
 	f := newFolder(t)
 	logs := f.watchLog()
 
-	began := time.Now()
+	began := time.Now().Add(-time.Hour)
 	f.write("a", "one\ntw")
 	require.NoError(t, os.Chtimes(f.path("a"), time.Time{}, began.Add(time.Minute)))
 
 	require.NoError(t, f.checkLastLines(t.Context(), began))
 	require.Equal(t, 1, logs.FilterField(zap.String("partition", "a")).Len())
+}
+
+func TestCheckLastLines_FileFromFutureIsIdle(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+
+	began := time.Now()
+	f.write("a", "one\ntwo")
+	require.NoError(t, os.Chtimes(f.path("a"), time.Time{}, began.Add(time.Hour)))
+
+	require.ErrorContains(t, f.checkLastLines(t.Context(), began), "has no newline, in: a")
 }
 
 func TestPeek_WarnsOfLastLineWithoutNewline(t *testing.T) {
