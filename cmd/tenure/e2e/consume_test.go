@@ -221,6 +221,14 @@ func TestConsume_RejectsImportedGroup(t *testing.T) {
 	require.Contains(t, f.operate(consume+" --share-group").stdout, `"body":"two"`)
 	f.operate(consume).require(t, exitOK)
 
+	// That holds even if the run with the flag finds nothing to read.
+	atEnd := filepath.Join(t.TempDir(), "end.jsonl")
+	f.operate("checkpoint export orders/billing "+atEnd).require(t, exitOK)
+	f.operate("group delete local/orders/billing").require(t, exitOK)
+	f.operate("checkpoint import local/orders/billing "+atEnd).require(t, exitOK)
+	f.operate(consume+" --share-group").require(t, exitOK)
+	f.operate(consume).require(t, exitOK)
+
 	// An import into a group that it has used needs none.
 	f.operate("checkpoint import local/orders/billing --allow-rewind "+backup).require(t, exitOK)
 	require.Contains(t, f.operate(consume).stdout, `"body":"two"`)
