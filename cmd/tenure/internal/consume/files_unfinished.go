@@ -18,6 +18,9 @@ import (
 // This file reports last lines without a newline, when a command stops at the end. Many editors save files so. Such a
 // line cannot be an event, because its writer may be in the middle of it.
 
+// maxClockSkew is how far the clock of a file server may be ahead of ours.
+const maxClockSkew = 5 * time.Minute
+
 // checkLastLines returns an error that names the files whose last lines have no newline. If a file was written since
 // the run began, its writer is still at work, so that is only a warning.
 func (f *Files) checkLastLines(ctx context.Context, began time.Time) error {
@@ -30,8 +33,8 @@ func (f *Files) checkLastLines(ctx context.Context, began time.Time) error {
 	for _, name := range names {
 		isUnfinished, written, err := f.endsMidLine(ctx, name)
 
-		// A time in the future, as in an unpacked archive, is no sign of a writer.
-		isIdle := written.Before(began) || written.After(time.Now())
+		// A time far in the future, as in an archive from another time zone, is no sign of a writer.
+		isIdle := written.Before(began) || time.Until(written) > maxClockSkew
 
 		switch {
 		case err != nil:

@@ -46,7 +46,8 @@ func TestCheckLastLines_OnlyWarnsWhileFileIsWritten(t *testing.T) {
 	f := newFolder(t)
 	logs := f.watchLog()
 
-	began := time.Now().Add(-time.Hour)
+	// The file server's clock is a minute ahead.
+	began := time.Now()
 	f.write("a", "one\ntw")
 	require.NoError(t, os.Chtimes(f.path("a"), time.Time{}, began.Add(time.Minute)))
 
