@@ -28,6 +28,55 @@ func TestCheckpointStore_Metrics(t *testing.T) {
 	require.Equal(t, 3, testkit.ReadMetrics(t, store.Metrics())["tenure_partitions_owned"])
 }
 
+// outcomes returns the numbers of a Processor's checkpoints by outcome, without the zeros.
+func (p *processor) outcomes(t *testing.T) map[string]int {
+	t.Helper()
+
+	values := testkit.ReadMetrics(t, p.Metrics())
+	counted := make(map[string]int)
+	for _, outcome := range []string{"durable", "ownership_lost", "conflict", "rejected", "unknown", "failed"} {
+		if n := values[`tenure_checkpoints_total{outcome="`+outcome+`"}`]; n > 0 {
+			counted[outcome] = n
+		}
+	}
+
+	return counted
+}
+
+// Each renewal ends a claim, so the store repeats the checkpoints that are in flight.
+func TestCheckpointStore_CountsNoRetries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const calls = 50
+		p := newFleet(t).start("alice")
+		owned := p.claim()
+
+		for i := range int64(calls) {
+			stored := inBackground(func() error { return p.tryCheckpoint(i) })
+			owned = p.renew(owned)
+			require.NoError(t, <-stored)
+		}
+
+		require.Equal(t, map[string]int{"durable": calls}, p.outcomes(t))
+	})
+}
+
+func TestCheckpointStore_CountsEachRejection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		alice := f.start("alice")
+		f.start("bob").steal(alice.claim())
+
+		// Only the first of these is sent under the lost claim.
+		for i := range int64(3) {
+			require.ErrorIs(t, alice.tryCheckpoint(i), tenure.ErrOwnershipLost)
+		}
+
+		require.Equal(t, map[string]int{"rejected": 3}, alice.outcomes(t))
+	})
+}
+
 // A program can stop while etcd is unreachable, even if it gives Close no deadline.
 func TestCheckpointStore_CloseReturnsWithinTTL(t *testing.T) {
 	t.Parallel()

@@ -18,8 +18,8 @@ func NewStore() Store {
 			"Partition claims by outcome. failed means an error, after which the claim may still have succeeded.",
 			"outcome", "won", "lost", "failed"),
 		Checkpoints: Counters("tenure_checkpoints_total",
-			"Checkpoints by outcome; ownership_lost and conflict were rejected by etcd, unknown may have been written.",
-			"outcome", "durable", "ownership_lost", "conflict", "unknown", "failed"),
+			"Checkpoints by outcome; rejected is an SDK client's ownership_lost or conflict, unknown may have been written.",
+			"outcome", "durable", "ownership_lost", "conflict", "rejected", "unknown", "failed"),
 		Folded: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tenure_checkpoints_folded_total",
 			Help: "Checkpoints superseded by a newer one for the same partition before they were written.",
