@@ -322,7 +322,21 @@ func TestCommands_ReportUnreachableEtcd(t *testing.T) {
 	t.Parallel()
 	environment := map[string]string{"EVENTHUB_CONNECTION_STRING": connectionString, "TENURE_ENDPOINTS": "127.0.0.1:1"}
 	command(t, environment, "consume", "--group", "orders/billing", "--dial-timeout", "300ms").
-		require(t, exitEtcd, "etcd cannot be reached", "nothing listens at 127.0.0.1:1", "environment variable used")
+		require(t, exitEtcd, "etcd cannot be reached", "nothing listens at 127.0.0.1:1", "environment variables used")
+}
+
+func TestServe_NamesVariablesInOneLine(t *testing.T) {
+	t.Parallel()
+	environment := map[string]string{
+		"EVENTHUB_CONNECTION_STRING": connectionString,
+		"TENURE_ENDPOINTS":           "127.0.0.1:1",
+		"TENURE_DIAL_TIMEOUT":        "300ms",
+		"TENURE_TTL":                 "5s",
+	}
+
+	r := command(t, environment, "serve", "--", "true")
+	r.require(t, exitEtcd, `["TENURE_DIAL_TIMEOUT", "TENURE_ENDPOINTS", "TENURE_TTL", "EVENTHUB_CONNECTION_STRING"]`)
+	require.Equal(t, 1, strings.Count(r.stderr, "environment variable"))
 }
 
 // A proxy in the environment is for the Internet. Go never uses one for localhost, so the test names another address of

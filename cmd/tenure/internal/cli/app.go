@@ -65,6 +65,10 @@ type Startup struct {
 
 	// Variables lists the command's own flags that environment variables can set, in addition to the global ones.
 	Variables []string
+
+	// SecretVariable, if set, returns the name of a variable that the command reads without a flag, or "". The log names
+	// it together with the others.
+	SecretVariable func() string
 }
 
 // StartAs returns a command's PersistentPreRunE, which sets the command's defaults and applies the global flags.
@@ -160,9 +164,7 @@ func (a *App) prepare(command *cobra.Command) error {
 		a.Log.Info("environment variables ignored", zap.Strings("variables", ignored), zap.String("because_of", "--dev"))
 	}
 
-	for flag, variable := range a.variables {
-		a.Log.Info("environment variable used", zap.String("flag", "--"+flag), zap.String("variable", variable))
-	}
+	a.logVariables()
 
 	if variable, _ := a.Lookup.Find("dev"); variable != "" && !a.Etcd.Dev {
 		a.Log.Warn("environment variable ignored, give --dev as a flag", zap.String("variable", variable))

@@ -3,11 +3,13 @@ package cli
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/etcd/connect"
 	"github.com/tenure-go/tenure/internal/trim"
@@ -108,6 +110,18 @@ func isArray(list string) bool {
 	}
 
 	return !strings.Contains(first, "]") || json.Valid([]byte(list)) || trim.HasQuotes(strings.Trim(list, "[]"))
+}
+
+// logVariables names the environment variables that the command uses.
+func (a *App) logVariables() {
+	used := slices.Sorted(maps.Values(a.variables))
+	if find := a.Startup.SecretVariable; find != nil && find() != "" {
+		used = append(used, find())
+	}
+
+	if len(used) > 0 {
+		a.Log.Info("environment variables used", zap.Strings("variables", used))
+	}
 }
 
 // readEnvironment fills in unset flags from environment variables, and returns the variables that were ignored because
