@@ -16,9 +16,15 @@ import (
 	"github.com/tenure-go/tenure/integration/testkit"
 )
 
-// buildImage requires that a Dockerfile is valid, and that its build command creates a static binary. It returns that
-// binary, and its path in the image. args are the build's arguments, as NAME=VALUE.
-func buildImage(t *testing.T, dockerfile string, args ...string) (binary, path string) {
+// builtImage is what a Dockerfile builds.
+type builtImage struct {
+	entrypoint string
+	binaries   map[string]string // the built files, by their paths in the image
+}
+
+// buildImage requires that a Dockerfile is valid, and that its build command creates static binaries. args are the
+// build's arguments, as NAME=VALUE.
+func buildImage(t *testing.T, dockerfile string, args ...string) builtImage {
 	t.Helper()
 	file, err := os.Open("../../" + dockerfile)
 	require.NoError(t, err)
@@ -36,45 +42,57 @@ func buildImage(t *testing.T, dockerfile string, args ...string) (binary, path s
 			build = strings.Join(run.CmdLine, " ")
 		}
 	}
-	output := regexp.MustCompile(`-o (/\w+) `).FindStringSubmatch(build)
-	require.NotNil(t, output, build)
-	binary = filepath.Join(t.TempDir(), output[1])
-	command := testkit.Command("sh", "-c", strings.Replace(build, output[0], "-o "+binary+" ", 1))
+
+	// A folder stands in for the root of the build stage.
+	root := t.TempDir()
+	command := testkit.Command("sh", "-c", strings.ReplaceAll(build, "-o /", "-o "+root+"/"))
 	command.Dir, command.Env = "../..", append(os.Environ(), args...)
 	out, err := command.CombinedOutput()
 	require.NoError(t, err, "%s: %s", build, out)
-	program, err := elf.Open(binary)
-	require.NoError(t, err)
-	defer program.Close() //nolint:errcheck // Nothing was written.
-	for _, segment := range program.Progs {
-		require.NotEqual(t, elf.PT_INTERP, segment.Type, "the binary is static")
-	}
+
+	built := builtImage{binaries: make(map[string]string)}
 	var user string
 	for _, command := range final.Commands {
 		switch command := command.(type) {
 		case *instructions.UserCommand:
 			user = command.User
 		case *instructions.CopyCommand:
-			require.Equal(t, output[1:], command.SourcePaths)
-			path = command.DestPath
+			require.Len(t, command.SourcePaths, 1)
+			built.binaries[command.DestPath] = filepath.Join(root, command.SourcePaths[0])
+			requireStatic(t, built.binaries[command.DestPath])
 		case *instructions.EntrypointCommand:
-			require.Equal(t, []string{path}, command.CmdLine)
+			require.Len(t, command.CmdLine, 1)
+			built.entrypoint = command.CmdLine[0]
 		}
 	}
+
 	require.Equal(t, "65532:65532", user)
-	return binary, path
+	require.Contains(t, built.binaries, built.entrypoint)
+
+	return built
+}
+
+func requireStatic(t *testing.T, binary string) {
+	t.Helper()
+	program, err := elf.Open(binary)
+	require.NoError(t, err)
+	defer program.Close() //nolint:errcheck // Nothing was written.
+
+	for _, segment := range program.Progs {
+		require.NotEqual(t, elf.PT_INTERP, segment.Type, "%s is static", binary)
+	}
 }
 
 // The image contains the command at the path that the manifests and the chart expect.
 func TestImage_ContainsCommand(t *testing.T) {
-	binary, path := buildImage(t, "deploy/Dockerfile")
+	built := buildImage(t, "deploy/Dockerfile")
 	all, _, _ := workloads(t)
 	for _, w := range all {
 		if c := w.template.Spec.Containers[0]; c.Name != "etcd" && c.Command != nil {
-			require.Equal(t, path, c.Command[0], "%s: the command's path in each image", w)
+			require.Equal(t, built.entrypoint, c.Command[0], "%s: the command's path in each image", w)
 		}
 	}
-	require.NoError(t, testkit.Command(binary, "version").Run())
+	require.NoError(t, testkit.Command(built.binaries[built.entrypoint], "version").Run())
 }
 
 // The chart, the manifests and the instructions name the same image.

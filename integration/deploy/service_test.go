@@ -82,12 +82,12 @@ func TestChart_RunsGoProgram(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(secret, "password"), []byte(password), 0o600))
 	c := fleetOf(t, serviceValues, "--set=etcd.tlsSecret=,etcd.user=fleet,etcd.passwordSecret=login,etcd.prefix=/team",
 		"--set=fleet.ttlSeconds=47,fleet.port=8080,etcd.endpoints={"+etcd.Endpoints()[0]+"}")
-	binary, path := buildImage(t, "examples/service/Dockerfile", "PACKAGE=./examples/service")
-	require.Equal(t, []string{path}, c.Command)
+	built := buildImage(t, "examples/service/Dockerfile", "PACKAGE=./examples/service")
+	require.Equal(t, []string{built.entrypoint}, c.Command)
 
 	address := "127.0.0.1:" + freePort(t)
 	pod := strings.NewReplacer("$(POD_NAME)", "orders-0", "$(POD_IP)", "10.0.0.7", "/etc/tenure/login", secret)
-	service := testkit.CommandContext(t.Context(), binary, c.Args...)
+	service := testkit.CommandContext(t.Context(), built.binaries[built.entrypoint], c.Args...)
 	variables := variablesOf(c)
 	require.Equal(t, ":9090", variables["TENURE_METRICS_ADDR"])
 	variables["TENURE_METRICS_ADDR"] = address
@@ -123,6 +123,14 @@ func TestChart_RunsGoProgram(t *testing.T) {
 	printed := bufio.NewScanner(stdout)
 	require.True(t, printed.Scan())
 	require.Contains(t, printed.Text(), `"n":0`)
+
+	// An operator runs the command in the pod, with the fleet's environment.
+	operator := testkit.CommandContext(t.Context(), built.binaries["/usr/local/bin/tenure"], "group", "list")
+	operator.Env = service.Env
+	listed, err := operator.CombinedOutput()
+	require.NoError(t, err, "%s", listed)
+	require.Contains(t, string(listed), "orders")
+
 
 	root := etcd.Client(t, func(c *clientv3.Config) { c.Username, c.Password = "root", password })
 	owned := func() (values string, ttl int64) {
