@@ -62,6 +62,7 @@ func (c *checker) value(path string, u use) {
 			c.addf("%s has keys of type %v, which cannot be encoded", path, u.typ.Key())
 		}
 
+		c.inherited(path+"'s key", u.typ.Key())
 		c.value(path+"[]", use{typ: u.typ.Elem(), addressable: false})
 	case kind == reflect.Chan, kind == reflect.Func, kind == reflect.Complex64, kind == reflect.Complex128,
 		kind == reflect.UnsafePointer:

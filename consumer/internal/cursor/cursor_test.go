@@ -88,6 +88,11 @@ func TestCheck_RejectsLossyTypes(t *testing.T) {
 
 			ID int
 		}](),
+		"cursor's key embeds cursor.appended": Check[map[struct {
+			appended
+
+			ID int
+		}]int](),
 		"cursor embeds json.Number": Check[struct {
 			json.Number
 
