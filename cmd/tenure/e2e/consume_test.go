@@ -218,7 +218,9 @@ func TestConsume_RejectsImportedGroup(t *testing.T) {
 	require.Empty(t, refused.stdout)
 
 	// If the fleet is the command itself, it needs the flag only once.
-	require.Contains(t, f.operate(consume+" --share-group").stdout, `"body":"two"`)
+	shared := f.operate(consume + " --share-group")
+	shared.require(t, exitOK)
+	require.Contains(t, shared.stdout, `"body":"two"`)
 	f.operate(consume).require(t, exitOK)
 
 	// That holds even if the run with the flag finds nothing to read.

@@ -10,6 +10,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/groups/paged"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // This file keeps the command out of a group that has been imported, and whose fleet has yet to start.
@@ -17,8 +19,8 @@ import (
 // An import cannot tell whose group it is, so it leaves no mark of a program. But neither does it list the group's
 // partitions, as this command's members do. Those have no list only while they heal, or before their first plan.
 
-// checkResume reports whether the group is such a one, which is an error without ShareGroup. Otherwise it calls
-// OnResume, if the group has checkpoints.
+// checkResume reports whether the group has only been imported, which is an error without ShareGroup. Otherwise it
+// calls OnResume, if the group has checkpoints.
 func (c *Config) checkResume(ctx context.Context, group tenure.Group) (isImported bool, _ error) {
 	found, err := groups.New(c.Store.Session()).Read(ctx, group)
 	switch {
@@ -46,30 +48,16 @@ func (c *Config) checkResume(ctx context.Context, group tenure.Group) (isImporte
 	return isImported, nil
 }
 
-// adopt lists the partitions of an imported group, unless a member has done that. A run to the end does not join a
-// group that is there already, so the next run would need ShareGroup again.
+// adopt lists the partitions of an imported group, as its first member would. A run to the end does not join a group
+// that is there already, so the next run would need ShareGroup again.
 func (c *Config) adopt(ctx context.Context, group tenure.Group, partitions balancer.Source) error {
-	records := groups.New(c.Store.Session())
-
-	found, err := records.Read(ctx, group)
-	if err != nil {
-		return fmt.Errorf("read the group: %w", err)
-	}
-
-	if found.ListWritten > 0 {
-		return nil
-	}
-
 	ids, err := partitions(ctx)
 	if err != nil {
 		return fmt.Errorf("list the partitions: %w", err)
 	}
 
-	// The next member adds the others, and knows which of their IDs are valid.
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !found.Checkpoints.Has(id) })
-	slices.Sort(ids)
-
-	if err := records.AddPartitions(ctx, group, ids); err != nil {
+	ids = slices.DeleteFunc(slices.Sorted(slices.Values(ids)), validate.IsInvalidID)
+	if err := groups.New(c.Store.Session()).NewList(group, paged.DefaultSize).Add(ctx, ids); err != nil {
 		return fmt.Errorf("store the list of partitions: %w", err)
 	}
 
