@@ -89,3 +89,29 @@ func TestMetrics_OfLargeGroupStaySmallIfAllFail(t *testing.T) {
 
 	require.Len(t, valuesOf(t, s, "partition_lag_events"), maxTroubled)
 }
+
+func TestMetrics_OnlyGroupLagIncludesPausedPartitions(t *testing.T) {
+	t.Parallel()
+
+	s := tenantsOf(4)
+	s.Controls.Paused = map[string]groups.Control{"00003": {}}
+
+	require.Zero(t, valuesOf(t, s, "partition_lag_events")["00003"])
+	require.Equal(t, map[string]int{"": 1 + 2 + 3}, valuesOf(t, s, "group_lag_events"))
+	require.Equal(t, map[string]int{"": 0}, valuesOf(t, s, "group_partitions_unmeasured"))
+}
+
+func TestMetrics_CountPartitionsThatGroupLagOmits(t *testing.T) {
+	t.Parallel()
+
+	// The owner has released a paused partition and a finished one, and no longer measures them.
+	s := tenantsOf(4)
+	s.Controls.Paused = map[string]groups.Control{"00003": {}}
+	s.Controls.Finished = map[string]groups.Control{"00002": {}}
+	s.Ownerships.Put("00003", tenure.Ownership{})
+	s.Ownerships.Put("00002", tenure.Ownership{})
+
+	require.Equal(t, map[string]int{"": 1}, valuesOf(t, s, "group_lag_events"))
+	require.Equal(t, map[string]int{"": 1}, valuesOf(t, s, "group_partitions_unmeasured"))
+	require.Equal(t, map[string]int{`,member="a`: 2}, valuesOf(t, s, "member_partitions"))
+}
