@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"log/slog"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,6 +65,20 @@ func serve(t *testing.T) metricLabels {
 		"--endpoints", endpoints, "--connection-string-dir", secrets)))
 	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_etcd_compacts", program, "monitor", "--endpoints", endpoints)))
 
+	// A group has a rate once its checkpoints advance.
+	var writing sync.WaitGroup
+	t.Cleanup(writing.Wait)
+	writing.Go(func() {
+		tick := time.Tick(100 * time.Millisecond)
+		for n := 0; t.Context().Err() == nil; n++ {
+			_, _ = client.Put(t.Context(), "/tenure/v1/local/orders/audit/checkpoint/0",
+				fmt.Sprintf(`{"sequence_number":%d}`, n))
+			<-tick
+		}
+	})
+	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_group_events_per_second", program, "monitor",
+		"--endpoints", endpoints)))
+
 	t.Setenv("EVENTHUB_CONNECTION_STRING", hub.ConnectionString()) // Package consumer adds its own metrics.
 	maps.Copy(found, labelsOf(scrape(t, "tenure_partition_lag_seconds", program, "consume", "--group", "orders/$Default",
 		"--endpoints", endpoints)))
@@ -72,6 +88,9 @@ func serve(t *testing.T) metricLabels {
 	j, err := job.New(client, tenure.NewGroup("invoices", "may"), balancer.Fixed("eu"),
 		job.Whole(func(context.Context, job.Part) error { return nil }), nil)
 	require.NoError(t, err)
+
+	require.NoError(t, j.Run(t.Context()))
+	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_group_parts_done", program, "monitor", "--endpoints", endpoints)))
 
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(j.Metrics())
@@ -108,14 +127,21 @@ func scrape(t *testing.T, last, program string, args ...string) map[string]*dto.
 
 	var families map[string]*dto.MetricFamily
 	require.Eventually(t, func() bool {
-		response, err := http.Get("http://" + address + "/metrics")
-		require.NoError(t, err)
-		defer response.Body.Close() //nolint:errcheck // Nothing was written.
-		text := expfmt.NewTextParser(model.UTF8Validation)
-		families, err = text.TextToMetricFamilies(response.Body)
-		require.NoError(t, err)
+		families = metricsAt(t, address)
 		return families[last] != nil
 	}, time.Minute, 100*time.Millisecond)
+	return families
+}
+
+func metricsAt(t require.TestingT, address string) map[string]*dto.MetricFamily {
+	response, err := http.Get("http://" + address + "/metrics")
+	require.NoError(t, err)
+	defer response.Body.Close() //nolint:errcheck // Nothing was written.
+
+	text := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := text.TextToMetricFamilies(response.Body)
+	require.NoError(t, err)
+
 	return families
 }
 
@@ -147,7 +173,7 @@ func (s metricLabels) requireExisting(t *testing.T, where, expression string) {
 	parser.Inspect(parsed, func(node parser.Node, _ []parser.Node) error {
 		switch n := node.(type) {
 		case *parser.VectorSelector:
-			if n.Name != "process_start_time_seconds" { // TestDashboard_HasDataForGateways checks this one.
+			if n.Name != "process_start_time_seconds" { // TestDashboard_ShowsStateOfRealFleets checks this one.
 				require.Contains(t, s, n.Name, where)
 			}
 			for _, matcher := range n.LabelMatchers {
@@ -168,68 +194,16 @@ func (s metricLabels) requireExisting(t *testing.T, where, expression string) {
 	})
 }
 
-// metricOf returns the metric in an expression.
+// metricOf returns the last metric in an expression, apart from the one by which the dashboard omits stale series.
 func metricOf(expression parser.Expr) (name string) {
 	parser.Inspect(expression, func(node parser.Node, _ []parser.Node) error {
-		if selector, ok := node.(*parser.VectorSelector); ok {
+		selector, ok := node.(*parser.VectorSelector)
+		if ok && (name == "" || selector.Name != "tenure_monitor_etcd_up") {
 			name = selector.Name
 		}
 		return nil
 	})
 	return name
-}
-
-// The dashboard's large numbers are green for healthy values. Without thresholds, Grafana shows all values above 80 in
-// red. Series with another unit have their own axis.
-func TestDashboard_ShowsHealthyValuesInGreen(t *testing.T) {
-	type override struct{ Matcher struct{ ID, Options string } }
-	var dashboard struct {
-		Panels []struct {
-			Title, Type string
-			Targets     []struct{ Expr, RefID string }
-			FieldConfig struct {
-				Defaults struct {
-					Unit       string
-					Color      struct{ Mode string }
-					Thresholds struct {
-						Steps []struct {
-							Color string
-							Value *float64
-						}
-					}
-				}
-				Overrides []override
-			}
-		}
-	}
-	text, err := os.ReadFile("../../deploy/chart/files/dashboard.json")
-	require.NoError(t, err)
-	require.NoError(t, json.Unmarshal(text, &dashboard))
-	healthy := map[string]float64{
-		"Stuck partitions": 0, "Members not ready": 0, "Unowned partitions": 0, "Handlers overdue": 0,
-	}
-	for _, panel := range dashboard.Panels {
-		defaults := panel.FieldConfig.Defaults
-		if panel.Type == "stat" && defaults.Color.Mode != "fixed" {
-			value, known := healthy[panel.Title]
-			require.True(t, known, "%s: add its healthy value to this test", panel.Title)
-			color := ""
-			for _, step := range defaults.Thresholds.Steps {
-				if step.Value == nil || *step.Value <= value {
-					color = step.Color
-				}
-			}
-			require.Equal(t, "green", color, panel.Title)
-		}
-		for _, target := range panel.Targets {
-			seconds := strings.Contains(target.Expr, "_seconds")
-			overridden := slices.ContainsFunc(panel.FieldConfig.Overrides, func(o override) bool {
-				return o.Matcher.Options == target.RefID
-			})
-			require.True(t, overridden || seconds == (defaults.Unit == "s"), "%s: %s is not in %s", panel.Title, target.Expr,
-				defaults.Unit)
-		}
-	}
 }
 
 // documented matches a row of the table of metrics in docs/reference.md.
@@ -239,20 +213,7 @@ var documented = regexp.MustCompile("(?m)^\\| `(tenure_[a-z_]+)` \\| ([^|]*) \\|
 func TestMetrics_MatchDashboardAlertsAndDocs(t *testing.T) {
 	s := serve(t)
 
-	var dashboard struct {
-		Panels []struct {
-			Title, Type string
-			Targets     []struct{ Expr, LegendFormat string }
-		}
-	}
-	text, err := os.ReadFile("../../deploy/chart/files/dashboard.json")
-	require.NoError(t, err)
-	require.NoError(t, json.Unmarshal(text, &dashboard))
-	require.NotEmpty(t, dashboard.Panels)
-	for _, panel := range dashboard.Panels {
-		if panel.Type == "row" {
-			continue
-		}
+	for _, panel := range readDashboard(t).all() {
 		require.NotEmpty(t, panel.Targets, panel.Title)
 		for _, target := range panel.Targets {
 			s.requireExisting(t, "panel "+panel.Title, target.Expr)
@@ -260,7 +221,7 @@ func TestMetrics_MatchDashboardAlertsAndDocs(t *testing.T) {
 		}
 	}
 
-	text, err = os.ReadFile("../../deploy/chart/files/alerts.yaml")
+	text, err := os.ReadFile("../../deploy/chart/files/alerts.yaml")
 	require.NoError(t, err)
 	groups, errs := rulefmt.Parse(text, false, model.UTF8Validation, parser.NewParser(parser.Options{}),
 		slog.New(slog.DiscardHandler))
