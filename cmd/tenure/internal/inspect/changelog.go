@@ -59,15 +59,16 @@ type openEntry struct {
 
 	subjects map[string]bool // partitions or members
 	from, to map[string]bool // the owners in moves
-	orphans  int             // the partitions that members owned when they went
+	orphans  int             // the partitions that members owned when they crashed
 }
 
 // add adds the changes between two snapshots.
 func (l *changeLog) add(members, partitions []Change, now time.Time) {
 	l.closeOld(now)
 
-	// By the reason that the end of a member gives to its partitions.
-	departures := make(map[string]*openEntry)
+	departures := make(map[string]bool)    // the reasons that the ends of members give to their partitions
+	crashes := make(map[string]*openEntry) // by owner ID
+
 	for _, c := range members {
 		if c.isImplied {
 			continue
@@ -76,17 +77,26 @@ func (l *changeLog) add(members, partitions []Change, now time.Time) {
 		entry := l.merge(cause{noun: "member", text: c.Text}, *c.OwnerID, now)
 		entry.isFailure = c.isFailure
 		if c.whyGone != "" {
-			departures[c.whyGone] = entry
+			departures[c.whyGone] = true
+		}
+
+		if c.crashed != "" {
+			crashes[c.crashed] = entry
 		}
 	}
 
 	for _, c := range partitions {
+		// The snapshot that shows a crash may already have new owners for some of the partitions.
+		if c.move != nil && crashes[*c.PreviousOwner] != nil {
+			crashes[*c.PreviousOwner].orphans++
+		}
+
 		switch {
 		case c.isImplied:
 		case c.move == nil:
 			l.merge(cause{noun: "partition", text: cmp.Or(c.event, c.Text)}, c.Partition, now).isFailure = c.isFailure
-		case departures[c.move.reason] != nil && c.move.to == Unowned:
-			departures[c.move.reason].orphans++
+		case departures[c.move.reason] && c.move.to == Unowned:
+			// The entry about the member tells that.
 		default:
 			l.addMove(c.Partition, *c.move, now)
 		}
@@ -197,8 +207,7 @@ func (e *openEntry) entry() Entry {
 		text = aboutSeveral(subject, e.cause.text)
 	}
 
-	// A member that stops has handed its partitions over.
-	if e.orphans > 0 && e.isFailure {
+	if e.orphans > 0 {
 		text += ". That left " + screen.Count(e.orphans, "partition", "partitions") + " without an owner"
 	}
 
@@ -227,7 +236,7 @@ func (e *openEntry) subject() string {
 	}
 
 	if len(e.subjects) <= maxListed {
-		if names := strings.Join(Sorted(e.subjects), " "); screen.Width(names) <= maxSubjectWidth {
+		if names := Some(Sorted(e.subjects), maxListed); screen.Width(names) <= maxSubjectWidth {
 			return noun + "s " + names
 		}
 	}

@@ -248,3 +248,62 @@ func TestHistory_HandoverAtStopLeavesNoOrphans(t *testing.T) {
 
 	require.Equal(t, []string{"member a has stopped", "150 partitions moved from a to b: member a is leaving"}, w.lines())
 }
+
+func TestHistory_CrashCountsPartitionsThatAlreadyHaveNewOwners(t *testing.T) {
+	t.Parallel()
+
+	// The first snapshot after the crash shows that b has claimed 50 of the partitions.
+	w := newWatched()
+	w.next(func(s *groups.Snapshot) {
+		delete(s.Members, "a")
+
+		for i := 0; i < 300; i += 2 {
+			s.Ownerships.Delete(fmt.Sprintf("%03d", i))
+		}
+
+		for i := 0; i < 100; i += 2 {
+			s.Ownerships.Put(fmt.Sprintf("%03d", i), tenure.Ownership{OwnerID: "b", Reason: "the lease of a ended"})
+		}
+	})
+
+	require.Contains(t, w.lines()[0], "That left 150 partitions without an owner")
+}
+
+func TestHistory_StopCountsEachMoveOnce(t *testing.T) {
+	t.Parallel()
+
+	w := newWatched()
+	claim := func(from, to int, reason string) {
+		w.next(func(s *groups.Snapshot) {
+			for i := from; i < to; i += 2 {
+				s.Ownerships.Put(fmt.Sprintf("%03d", i), tenure.Ownership{OwnerID: "b", PreviousOwner: "a", Reason: reason})
+			}
+		})
+	}
+
+	// a releases most of its partitions, and b claims a few while a is still a member.
+	w.next(func(s *groups.Snapshot) {
+		for i := 0; i < 280; i += 2 {
+			s.Ownerships.Delete(fmt.Sprintf("%03d", i))
+		}
+	})
+	claim(0, 20, "reassigned from a: member a is leaving")
+
+	// The planner assigns the others after a has gone.
+	w.end("a", true)
+	claim(20, 300, "a has stopped")
+
+	require.Equal(t, []string{"150 partitions moved from a to b: member a is leaving", "member a has stopped"}, w.lines())
+}
+
+func TestHistory_QuotesNamesWithSpaces(t *testing.T) {
+	t.Parallel()
+
+	w := newWatched()
+	w.next(func(s *groups.Snapshot) {
+		s.Controls.Paused["Acme Inc"] = groups.Control{SetAt: w.now}
+		s.Controls.Paused["Stark"] = groups.Control{SetAt: w.now}
+	})
+
+	require.Equal(t, []string{`partitions "Acme Inc" Stark are paused`}, w.lines())
+}
