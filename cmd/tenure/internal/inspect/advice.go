@@ -49,6 +49,12 @@ func EtcdStatus() advice.Advice {
 
 func runDoctor() advice.Advice { return advice.Run("For details:", "tenure doctor") }
 
+// letPartRun returns the advice for a part of a job that has run for long without a checkpoint.
+func letPartRun() advice.Advice {
+	return advice.Text("If parts take that long, let it run. With checkpoints, it would show its progress, and would " +
+		"not start over after an interruption.")
+}
+
 // Say returns the advice of a finding that has only a text, or none.
 func Say(text string) []advice.Advice {
 	if text == "" {

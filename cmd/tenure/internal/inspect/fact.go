@@ -51,6 +51,20 @@ func (v *View) facts(p Partition, now time.Time) []fact {
 	return v.factsOfUnusual(p, now)
 }
 
+// HasWarning reports whether a partition has a warning, other than for a state that is normally transient.
+func (v *View) HasWarning(p Partition) bool {
+	isWarning := func(f fact) bool { return f.severity == Warning && f.heldFor == nil }
+	return slices.ContainsFunc(v.facts(p, time.Time{}), isWarning)
+}
+
+// isLongPart reports whether a [Slow] partition is a part of a job that only takes its time. A stream's handler should
+// return within seconds, but one call may be all the work of a part. That needs attention only once an attempt has
+// failed, the part is stuck, or it waits for something other than its own work.
+func (v *View) isLongPart(p Partition) bool {
+	failure := v.Snapshot.Failures[p.ID]
+	return v.Summary.Job && failure.Count == 0 && failure.Call == "" && p.Stuck == ""
+}
+
 // factsOfUnusual is a function of its own because its closures move p to the heap as soon as it is called.
 func (v *View) factsOfUnusual(p Partition, now time.Time) (all []fact) {
 	c := p.Condition
@@ -125,11 +139,24 @@ func (v *View) factsOfUnusual(p Partition, now time.Time) (all []fact) {
 		addCondition(state, Warning, "Other SDK clients take it over after their expiration interval. Unless its rounds "+
 			"are that long, its process hangs or has stopped its Processor: restart it.")
 	case Slow:
+		if v.isLongPart(p) {
+			running := addCondition("running", Note, "")
+			running.state = "running"
+			running.do = func(t target) []advice.Advice { return steps(letPartRun(), t.restart()) }
+
+			break
+		}
+
 		slow := addCondition(state, Warning, "")
 		slow.do = func(t target) []advice.Advice {
-			return steps(t.restart(), advice.Text("It may wait for a lock, for a connection from an exhausted pool, or for "+
+			all := steps(t.restart(), advice.Text("It may wait for a lock, for a connection from an exhausted pool, or for "+
 				"the reader of its output; its owner's log says more. Except for the last, a stall limit (--stall-limit, or "+
 				"Options.StallLimit in Go) cancels such a call automatically."))
+			if v.Summary.Job {
+				return append(steps(letPartRun()), all...)
+			}
+
+			return all
 		}
 
 		// No call is slow, only a key.

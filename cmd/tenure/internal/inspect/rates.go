@@ -114,11 +114,13 @@ func (r *rates) all(now time.Time) map[string]float64 {
 	return all
 }
 
-// PerSecond formats a rate, with one decimal below 10.
+// PerSecond formats a rate, with one decimal below 10. Only a rate of 0 reads as 0.
 func PerSecond(rate float64) string {
 	switch {
 	case rate == UnknownRate:
 		return "-"
+	case rate > 0 && rate < 0.05:
+		return "<0.1"
 	case rate > 0 && rate < 10:
 		return fmt.Sprintf("%.1f", rate)
 	}

@@ -92,3 +92,11 @@ func TestRates_NoneForSparseNumbers(t *testing.T) {
 
 	require.Empty(t, r.all(now))
 }
+
+func TestPerSecond_ShowsZeroOnlyForZero(t *testing.T) {
+	t.Parallel()
+
+	for rate, want := range map[float64]string{UnknownRate: "-", 0: "0", 0.01: "<0.1", 0.5: "0.5", 1234.5: "1,235"} {
+		require.Equal(t, want, PerSecond(rate))
+	}
+}
