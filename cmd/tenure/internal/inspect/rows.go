@@ -229,9 +229,18 @@ func (v *View) Active() iter.Seq[Partition] {
 	return v.where(func(r *row) bool { return !r.hasEnded() })
 }
 
-// OwnedBy yields the partitions of an owner. They have no State.
-func (v *View) OwnedBy(owner string) iter.Seq[Partition] {
-	return v.where(func(r *row) bool { return r.owner == owner })
+// MemberOf returns the member that has a partition in its [MemberView].Partitions, or "".
+func (v *View) MemberOf(partition string) string {
+	if owner := v.Snapshot.Ownerships.Get(partition).OwnerID; owner != "" {
+		return owner
+	}
+
+	return v.Snapshot.ReservedFor(partition)
+}
+
+// OfMember yields the partitions that a member owns, or that are reserved for it. They have no State.
+func (v *View) OfMember(member string) iter.Seq[Partition] {
+	return v.where(func(r *row) bool { return v.MemberOf(r.id) == member })
 }
 
 // Unusual yields at least the partitions that would have a State. They have none.

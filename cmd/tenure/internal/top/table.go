@@ -81,7 +81,7 @@ func (f *frame) buildTable(width int) table {
 
 	sortColumn := max(0, slices.Index(all.Head, sortHead))
 	t.columns = f.columnsOf(all.Head, sortColumn)
-	t.rows = f.filterRows(all.Rows, t.columns)
+	t.rows = f.filterRows(all)
 
 	// The rows are already sorted by the first column.
 	if sortColumn > 0 {
@@ -106,7 +106,7 @@ func (f *frame) fullTable() inspect.Table {
 	case partitions:
 		shown := f.Partitions()
 		if f.owner != "" {
-			shown = f.OwnedBy(f.owner)
+			shown = f.OfMember(f.owner)
 		}
 
 		all = f.PartitionTable(shown, f.Names, true, f.at)
@@ -192,28 +192,46 @@ func (f *frame) columnsOf(heads []string, sortColumn int) []screen.Column {
 	return columns
 }
 
-// filterRows returns the rows that contain the filter in a text column. A member matches by its name or its full ID.
-func (f *frame) filterRows(rows [][]string, columns []screen.Column) [][]string {
+// filterRows returns the rows that the filter selects by their text columns.
+func (f *frame) filterRows(all inspect.Table) [][]string {
 	if f.filter == "" {
-		return rows
+		return all.Rows
 	}
 
-	filter := strings.ToLower(strings.TrimSpace(f.filter))
-	ids := f.ownerIDs()
+	var folder inspect.Folder
+	filter := inspect.ParseFilter(f.filter)
+	isNumeric := lists.Map(all.Head, f.isNumeric)
 
-	return lists.Filter(rows, func(row []string) bool {
-		for i, cell := range row {
-			if columns[i].Right {
-				continue
-			}
+	// All rows of a member share its texts.
+	owners := make(map[string]inspect.Searchable)
+	for name, id := range f.ownerIDs() {
+		owners[name] = inspect.Searchable{Owner: folder.Fold(name), Alias: folder.Fold(id), Member: id}
+	}
 
-			text := cmp.Or(ids[cell], cell) + " " + cell
-			if strings.Contains(strings.ToLower(text), filter) {
-				return true
+	return lists.Filter(all.Rows, func(cells []string) bool {
+		var row inspect.Searchable
+		for i, cell := range cells {
+			switch head := all.Head[i]; {
+			case head == "OWNER", head == "MEMBER":
+				owner := owners[cell]
+				row.Owner = owner.Owner
+				row.Alias = owner.Alias
+				row.Member = owner.Member
+			case i == 0:
+				row.Name = folder.Fold(cell)
+			case head == "STATE":
+				row.State = folder.Fold(cell)
+			case !isNumeric[i] && cell != "":
+				row.Details += " " + folder.Fold(cell)
 			}
 		}
 
-		return false
+		// A reserved partition has no owner.
+		if f.tab == partitions && row.Member == "" {
+			row.Member = f.MemberOf(cells[0])
+		}
+
+		return filter.Matches(&row)
 	})
 }
 
