@@ -58,7 +58,9 @@ func TestGroupContent_SelectsPartitions(t *testing.T) {
 		"filter=+no+database+":  {"00200", 1, 1},
 		"filter=PAUSED":         {"00100", 1, 1},
 		"filter=zoË":            {"0001", 1, 1},
-		"filter=0001&sort=-lag": {"0001 00013 00012", 12, 1},
+		"filter=0001":           {"0001 00001 00010", 12, 1},
+		"sort=state":            {"00200 00100 00000", 251, 1},
+		"sort=-state":           {"00100 00200 00000", 251, 1},
 		"filter=nothing&page=2": {"", 0, 1},
 	} {
 		got := contentFor(mustQuery(t, text)).Group.Partitions
@@ -123,6 +125,7 @@ func TestElsewhere_ReadsNamesAsCommandDoes(t *testing.T) {
 	for text, want := range map[string]content{
 		"group=shop/billing/7":             {Moved: &place{Group: "local/shop/billing", Partition: "7"}},
 		"group=shop/billing/x&partition=y": {Moved: &place{Group: "local/shop/billing", Partition: "x/y"}},
+		"group=shop/billing/Acme":          {Moved: &place{Group: "local/shop/billing", Partition: "Acme"}},
 		"group=a/b":                        {Moved: &place{Group: "eu/a/b"}},
 		"group=local/shop/biling":          {Missing: &missing{"local/shop/biling", []string{"local/shop/billing"}}},
 		"group=orders/audit": {

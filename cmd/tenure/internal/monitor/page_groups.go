@@ -19,6 +19,7 @@ const (
 	rankBroken rank = iota
 	rankNeedsAttention
 	rankPaused
+	rankWarning
 	rankRunning
 	rankIdle // perhaps on purpose
 	rankEnded
@@ -35,6 +36,8 @@ type groupRow struct {
 	Stuck     int    `json:"stuck"`
 	Expiring  int    `json:"expiring"`
 	IsProblem bool   `json:"is_problem,omitempty"`
+
+	rank rank
 }
 
 func groupRowOf(g inspect.Group) groupRow {
@@ -43,7 +46,7 @@ func groupRowOf(g inspect.Group) groupRow {
 
 	return groupRow{
 		Group: g, Name: g.Name, Notes: g.Status(), Stuck: g.Stuck, Expiring: g.Expiring,
-		IsProblem: rankOfGroup(g) <= rankNeedsAttention,
+		IsProblem: rankOfGroup(g) <= rankNeedsAttention, rank: rankOfGroup(g),
 	}
 }
 
@@ -74,22 +77,23 @@ func (p *Page) lookAtAll(at time.Time) func(query) content {
 
 	slices.SortFunc(all, func(a, b groupRow) int { return inspect.Natural(a.Name, b.Name) })
 
+	var folder inspect.Folder
 	groups := &table[groupRow]{
 		length: len(all),
 		at:     func(i int) groupRow { return all[i] },
 		columns: map[string]func(groupRow) sortKey{
-			"":        func(g groupRow) sortKey { return byNumber(int(rankOfGroup(g.Group))) },
+			"":        func(g groupRow) sortKey { return byNumber(int(g.rank)) },
 			"group":   func(g groupRow) sortKey { return byText(g.Name) },
-			"owned":   func(g groupRow) sortKey { return byNumber(float64(g.Owned) / float64(max(1, g.Partitions))) },
+			"owned":   byOwnedShare,
 			"members": func(g groupRow) sortKey { return byNumber(g.Members + g.Clients) },
 			"lag":     func(g groupRow) sortKey { return byNumber(*cmp.Or(g.Lag, new(inspect.UnknownLag))) },
 			"notes":   func(g groupRow) sortKey { return byText(g.Notes) },
 		},
 
 		// An alert names its group in the encoded form.
-		search: func(g groupRow) searchable {
-			return searchable{
-				name: strings.ToLower(g.Name), state: strings.ToLower(g.Notes), details: strings.ToLower(g.Group.Group),
+		search: func(g groupRow) inspect.Searchable {
+			return inspect.Searchable{
+				Name: folder.Fold(g.Name), State: folder.Fold(g.Notes), Alias: folder.Fold(g.Group.Group),
 			}
 		},
 	}
@@ -101,9 +105,27 @@ func (p *Page) lookAtAll(at time.Time) func(query) content {
 	}
 }
 
-// listedRowOf returns a group's row in the list. Its notes begin with the first finding, unless they already mention
-// it.
+// byOwnedShare returns the key of the column Owned, which is empty for a job.
+func byOwnedShare(g groupRow) sortKey {
+	if g.Job || g.LaterFormat {
+		return sortKey{isEmpty: true}
+	}
+
+	return byNumber(float64(g.Owned) / float64(max(1, g.Partitions)))
+}
+
+// listedRowOf returns a group's row in the list.
 func listedRowOf(live inspect.Live) groupRow {
+	row := rowWithFinding(live)
+	if row.rank == rankRunning && slices.ContainsFunc(live.Found, inspect.Finding.NeedsAttention) {
+		row.rank = rankWarning
+	}
+
+	return row
+}
+
+// rowWithFinding returns a group's row. Its notes begin with the first finding, unless they already mention it.
+func rowWithFinding(live inspect.Live) groupRow {
 	first := slices.IndexFunc(live.Found, func(f inspect.Finding) bool { return f.NeedsAttention() && !f.IsLoss })
 	if first < 0 || live.Summary.NeedsAttention {
 		return groupRowOf(live.Summary)

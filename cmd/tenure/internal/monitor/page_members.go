@@ -68,7 +68,7 @@ func memberTable(members []inspect.MemberView) *table[inspect.MemberView] {
 			"load":       byValueOf(values["LOAD"]),
 			"since":      byValueOf(values["SINCE"]),
 			"state":      func(m inspect.MemberView) sortKey { return byText(m.StateWords()) },
-			"host":       func(m inspect.MemberView) sortKey { return byText(m.Host) },
+			"host":       func(m inspect.MemberView) sortKey { return byText(memberRowOf(m).Host) },
 			"version":    func(m inspect.MemberView) sortKey { return byText(m.ProgramVersion) },
 			"tenure":     func(m inspect.MemberView) sortKey { return byText(m.TenureVersion) },
 		},

@@ -2,7 +2,6 @@ package monitor
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/advice"
@@ -38,12 +37,16 @@ func (g *groupLook) partitionRowOf(p inspect.Partition) partitionRow {
 		LagSeconds: p.LagSeconds,
 		Lag:        p.Lag,
 		State:      g.StateOf(p, g.Names),
-		Why:        screen.Cut(g.Why(p, g.Names, g.at), maxCellWidth),
-		IsProblem:  rankOfPartition(p) <= rankNeedsAttention,
+		Why:        g.whyOf(p),
+		IsProblem:  g.rankOf(p) <= rankNeedsAttention,
 	}
 }
 
-func rankOfPartition(p inspect.Partition) rank {
+func (g *groupLook) whyOf(p inspect.Partition) string {
+	return screen.Cut(g.Why(p, g.Names, g.at), maxCellWidth)
+}
+
+func (g *groupLook) rankOf(p inspect.Partition) rank {
 	switch {
 	case p.IsBroken():
 		return rankBroken
@@ -51,6 +54,8 @@ func rankOfPartition(p inspect.Partition) rank {
 		return rankNeedsAttention
 	case p.IsPaused():
 		return rankPaused
+	case p.OwnerID != "" && g.HasWarning(p):
+		return rankWarning
 	case p.OwnerID != "":
 		return rankRunning
 	case p.Condition.HasEnded():
@@ -61,10 +66,12 @@ func rankOfPartition(p inspect.Partition) rank {
 }
 
 func (g *groupLook) partitionTable() *table[inspect.Partition] {
-	// A filter finds an owner by its name and by its ID. All its rows share the text.
-	owners := make(map[string]string)
+	var folder inspect.Folder
+
+	// All rows of an owner share its texts.
+	owners := make(map[string]inspect.Searchable)
 	for _, m := range g.Members {
-		owners[m.OwnerID] = strings.ToLower(g.Names.Of(m.OwnerID) + "\n" + m.OwnerID)
+		owners[m.OwnerID] = inspect.Searchable{Owner: folder.Fold(g.Names.Of(m.OwnerID)), Alias: folder.Fold(m.OwnerID)}
 	}
 
 	values := inspect.PartitionValues(g.at)
@@ -73,7 +80,7 @@ func (g *groupLook) partitionTable() *table[inspect.Partition] {
 		length: g.Len(),
 		at:     g.At,
 		columns: map[string]func(inspect.Partition) sortKey{
-			"":           func(p inspect.Partition) sortKey { return byNumber(int(rankOfPartition(p))) },
+			"":           func(p inspect.Partition) sortKey { return byNumber(int(g.rankOf(p))) },
 			"partition":  func(p inspect.Partition) sortKey { return byText(p.ID) },
 			"owner":      func(p inspect.Partition) sortKey { return byText(g.Names.Of(p.OwnerID)) },
 			"since":      byValueOf(values["SINCE"]),
@@ -83,23 +90,25 @@ func (g *groupLook) partitionTable() *table[inspect.Partition] {
 			"load":       byValueOf(values["LOAD"]),
 			"checkpoint": byValueOf(values["AGE"]),
 			"state":      func(p inspect.Partition) sortKey { return byText(g.StateOf(p, g.Names)) },
+			"why":        func(p inspect.Partition) sortKey { return byText(g.whyOf(p)) },
 		},
-		search: func(p inspect.Partition) searchable {
-			words := g.StateOf(p, g.Names)
-			details := strings.TrimSpace(words + "\n" + g.Why(p, g.Names, g.at))
+		search: func(p inspect.Partition) inspect.Searchable {
+			row := owners[p.OwnerID]
+			row.Name = folder.Fold(p.ID)
+			row.Member = g.MemberOf(p.ID)
+			row.State = folder.Fold(g.StateOf(p, g.Names))
+			row.Details = folder.Fold(g.whyOf(p))
 
 			// A tile links to a state, so this must agree with the counts of [inspect.Group].
 			switch {
 			case p.Condition.IsUnlisted():
-				words = p.Condition.State
+				row.Details += " " + row.State
+				row.State = p.Condition.State
 			case p.IsPaused():
-				words += " " + inspect.Paused
+				row.State += " " + inspect.Paused
 			}
 
-			return searchable{
-				name: strings.ToLower(p.ID), owner: owners[p.OwnerID],
-				state: strings.ToLower(words), details: strings.ToLower(details),
-			}
+			return row
 		},
 	}
 }

@@ -31,7 +31,7 @@ func queryOf(values url.Values) query {
 		name:      values.Get("group"),
 		partition: values.Get("partition"),
 		table: selection{
-			filter: strings.ToLower(strings.TrimSpace(values.Get("filter"))),
+			filter: strings.TrimSpace(values.Get("filter")),
 			order:  values.Get("sort"),
 			page:   page,
 		},
@@ -65,7 +65,13 @@ func (p *Page) elsewhere(q query, named tenure.Group) content {
 
 	partition := q.partition
 	if len(segments) == 3 {
-		partition = strings.TrimSuffix(named.Name+"/"+q.partition, "/")
+		// The name of the group may have been case-folded, but Acme and acme are different partitions.
+		typed, _ := tenure.ParseGroup(q.name)
+
+		partition = typed.Name
+		if q.partition != "" {
+			partition += "/" + q.partition
+		}
 	}
 
 	fitting := lists.Filter(all, func(s *groups.Snapshot) bool {

@@ -180,6 +180,7 @@ func (p *Page) newLook() *look {
 
 	// The page shows all times in UTC.
 	if banner := l.etcd.Banner(time.Now().UTC(), all...); banner.What != "" {
+		banner.Do = p.Groups.completeSteps(banner.Do)
 		l.banner = &banner
 	}
 
