@@ -229,7 +229,8 @@ func TestPage_OrdersAndWrapsGroupList(t *testing.T) {
 	b.Await(`innerWidth === 390 &&
 		(({ scrollWidth, clientWidth }) => scrollWidth <= clientWidth)(document.querySelector("#groups .scroll"))`)
 	b.Await(`(() => {
-		const text = [...document.querySelector("#groups a").childNodes].filter((node) => node.data);
+		const segments = [...document.querySelector("#groups a").children];
+		const text = segments.flatMap((segment) => [...segment.childNodes]).filter((node) => node.data);
 		const range = document.createRange();
 		return text.every((node) => (range.selectNode(node), range.getClientRects().length === 1));
 	})()`)

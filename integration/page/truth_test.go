@@ -4,11 +4,14 @@ package page
 
 import (
 	"strconv"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/integration/testkit/etcdtest"
 )
 
 // This file tests that the page shows nothing false.
@@ -258,4 +261,69 @@ func TestPage_SaysThatChartOmitsAbandonedPartitions(t *testing.T) {
 	if lines != 4 && lines != 204 {
 		require.Contains(t, title, strconv.Itoa(lines)+" of ")
 	}
+}
+
+func TestPage_SelectedCommandNeverBecomesAnother(t *testing.T) {
+	t.Parallel()
+
+	f, b, _, _ := start(t, 4)
+	for _, id := range []string{"0", "1", "2"} {
+		f.put("control/pause/"+id, map[string]any{"reason": "ticket " + id, "set_by": "ann", "set_at": time.Now()})
+		f.release(id)
+	}
+
+	b.Open("#/" + group)
+	b.Await(`document.querySelectorAll("#findings .note code").length === 3`)
+	b.Run(`getSelection().selectAllChildren(document.querySelectorAll("#findings .note code")[1])`, nil)
+
+	resume := func(id string) (selected string) {
+		f.remove("control/pause/" + id)
+		b.Lacks("#findings", "ticket "+id)
+		b.Run("String(getSelection())", &selected)
+
+		return selected
+	}
+
+	// The selection outlasts the finding above it, and ends with its own.
+	require.Equal(t, "tenure partition resume "+group+" 1", resume("0"))
+	require.Empty(t, resume("1"))
+}
+
+func TestPage_IsStaleWhileMonitorHangs(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, process := start(t, 4)
+	b.Open("#/" + group)
+	b.Shows("#members", owner(0))
+
+	// This state comes before the request has timed out.
+	require.NoError(t, process.Signal(syscall.SIGSTOP))
+	t.Cleanup(func() { _ = process.Signal(syscall.SIGCONT) })
+	b.Await(`document.querySelector("#live").innerText === "stale" && document.querySelector("main.old")`)
+
+	require.NoError(t, process.Signal(syscall.SIGCONT))
+	b.Shows("#live", "live")
+}
+
+func TestPage_NoticesDisconnectionAtInvalidAddress(t *testing.T) {
+	t.Parallel()
+
+	_, b, _, process := start(t, 4)
+	b.Open("#/orders")
+	b.Shows("#missing", "namespace/hub/group")
+
+	require.NoError(t, process.Kill())
+	b.Shows("#live", "disconnected")
+}
+
+func TestPage_NamesPrefixInBanner(t *testing.T) {
+	t.Parallel()
+
+	etcd := etcdtest.Start(t)
+	url, _ := monitor(t, etcd.Endpoints(), "--prefix", "/prod")
+	b := openPage(t, url)
+	b.Shows("#live", "live")
+
+	etcd.Node(0).Stop()
+	b.Shows("#cut code", "tenure doctor --prefix /prod")
 }

@@ -17,6 +17,8 @@ const maxLines = 64;
 /** The legend names at most this many owners. */
 const maxOwners = 16;
 
+const ruler = /** @type {CanvasRenderingContext2D} */ (document.createElement("canvas").getContext("2d"));
+
 /** @typedef {{from: number, to: number}} Period */
 
 /**
@@ -57,8 +59,8 @@ export function chartView(address, group, now, isFrozen) {
   `;
 
   // All labels have the same width, so that all tracks have the same scale.
-  const longest = Math.max(...chart.map((line) => line.partition.length));
-  const style = { "--label": `min(${longest + 2}ch, 35%)` };
+  const widest = widthOfLabels(chart.map((line) => line.partition));
+  const style = { "--label": `min(${widest}px + 1em, 35%)` };
   const size = chart.length > maxLines ? "long" : "";
   const allBars = lines.flatMap((line) => line.bars);
 
@@ -133,15 +135,25 @@ function wordsFor(state) {
 }
 
 /**
+ * Returns the width of the widest label in pixels. The number of its characters would not tell.
+ * @param {string[]} ids
+ */
+function widthOfLabels(ids) {
+  // The size is that of #chart in page.css.
+  ruler.font = `11px ${getComputedStyle(document.body).fontFamily}`;
+  return Math.ceil(Math.max(...ids.map((id) => ruler.measureText(id).width)));
+}
+
+/**
  * Returns the label of a line. If it is too wide, its middle is cut, because IDs often share their start or their end.
+ * That takes two boxes, which would swap the halves of a name in Hebrew, and tear joined letters and emoji apart. So
+ * names in other scripts than Latin stay in one box, and are cut at their end.
  * @param {string} id
  * @returns {View}
  */
 function label(id) {
-  const letters = [...id];
-  const end = letters.splice(-6).join("");
-
-  return html`<span class="label"><span>${letters.join("")}</span><span>${end}</span></span>`;
+  const [, start = id, end] = id.match(/^([\p{Script=Latin}\p{Mark} -~]+)([ -~]{6})$/u) ?? [];
+  return html`<span class="label"><bdi>${start}</bdi>${end && html`<span>${end}</span>`}</span>`;
 }
 
 /**

@@ -9,10 +9,16 @@ const slowInterval = 1000; // after a failure, or for a group that does not exis
 const movesInterval = 10_000;
 const timeout = 15_000;
 
+/** Without a response for this long, the page is stale. The request continues, because a large group may take longer. */
+const staleAfter = 3000;
+
 /** Follows the content for an address. */
 export class Connection {
-  /** Whether the latest request has failed. */
-  isCut = false;
+  /** @type {"live" | "waiting" | "failed"} "waiting" means that a response is overdue */
+  #state = "live";
+
+  /** The timer for staleAfter, or 0. Another address does not restart it. */
+  #deadline = 0;
 
   /** When the monitor last responded, by its own clock, or 0. */
   heardAt = 0;
@@ -29,6 +35,16 @@ export class Connection {
   /** @param {() => void} changed is called when there is something new to draw */
   constructor(changed) {
     this.#changed = changed;
+  }
+
+  /** Whether the latest request has failed, or its response is overdue. */
+  get isCut() {
+    return this.#state !== "live";
+  }
+
+  /** Whether a response is overdue, but may still come. */
+  get isWaiting() {
+    return this.#state === "waiting";
   }
 
   /** Returns the monitor's time. It stands still while nothing newer is known. */
@@ -84,11 +100,7 @@ export class Connection {
       await this.#poll(address, signal);
 
       const content = this.#latest?.content;
-      if (!this.isCut && content?.refusal) {
-        return;
-      }
-
-      await pause(this.isCut || content?.missing ? slowInterval : pollInterval);
+      await pause(this.isCut || content?.missing || content?.refusal ? slowInterval : pollInterval);
     }
   }
 
@@ -98,13 +110,18 @@ export class Connection {
    */
   async #poll(address, signal) {
     const { minutes: _onlyForDrawing, ...query } = address;
+    this.#deadline ||= setTimeout(() => this.#becomeStale(), staleAfter);
+
     const answer = await request("state", query, signal);
     if (signal.aborted) {
       return;
     }
 
+    clearTimeout(this.#deadline);
+    this.#deadline = 0;
+
     const wasCut = this.isCut;
-    this.isCut = answer.status !== 200 && answer.status !== 400;
+    this.#state = answer.status === 200 || answer.status === 400 ? "live" : "failed";
     if (this.isCut) {
       this.#changed();
       return;
@@ -118,6 +135,13 @@ export class Connection {
     const { text } = answer;
     if (wasCut || this.#latest?.address !== address || this.#latest.text !== text) {
       this.#latest = { address, text, content: answer.status === 200 ? JSON.parse(text) : { refusal: text } };
+      this.#changed();
+    }
+  }
+
+  #becomeStale() {
+    if (this.#state === "live") {
+      this.#state = "waiting";
       this.#changed();
     }
   }

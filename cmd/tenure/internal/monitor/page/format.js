@@ -19,6 +19,18 @@ export function count(n) {
   return numbers.format(typeof n === "string" ? BigInt(n) : n);
 }
 
+/**
+ * Formats events per second, as the command does. Only a rate of 0 reads as 0.
+ * @param {number} rate
+ */
+export function perSecond(rate) {
+  if (rate <= 0 || rate >= 10) {
+    return count(rate);
+  }
+
+  return rate < 0.05 ? "<0.1" : rate.toFixed(1);
+}
+
 /** @param {number | undefined} share */
 export function percent(share) {
   return share === undefined ? unknown : `${count(100 * share)} %`;

@@ -2,9 +2,9 @@
 
 import { linkTo } from "./address.js";
 import { chartView } from "./chart.js";
-import { ago, clock, count, duration, percent, unknown } from "./format.js";
+import { ago, clock, count, duration, percent, perSecond, unknown } from "./format.js";
 import { summaryView } from "./summary.js";
-import { filterField, mainTable, tableOf } from "./table.js";
+import { filterField, filterLink, mainTable, tableOf } from "./table.js";
 import { advice, html, name, nameOf, owner, prose } from "./text.js";
 
 /** @import { Address } from "./address.js" */
@@ -56,12 +56,22 @@ function findingView(address, { owners }, finding) {
   );
 
   return html`
-    <li class=${finding.severity}>
+    <li key=${keyOf(finding)} class=${finding.severity}>
       <strong>${prose(finding.what)}</strong>
       ${links && html`<p class="links">${links}</p>`}
       ${advice(finding.do)}
     </li>
   `;
+}
+
+/**
+ * Returns what identifies a finding while the ages in its text grow. Without a key, the next finding would take over
+ * the nodes of one that has gone, and with them the user's selection.
+ * @param {Finding} finding
+ */
+function keyOf({ what, partitions = [], do: steps = [] }) {
+  const subjects = [...partitions.map((p) => p.partition), ...steps.flatMap((step) => step.command ?? [])];
+  return subjects.length > 0 ? JSON.stringify(subjects) : what;
 }
 
 /**
@@ -73,9 +83,16 @@ function findingView(address, { owners }, finding) {
 function membersView(address, group, now) {
   const { members, owners } = group;
 
+  /**
+   * A space would end the filter's word.
+   * @param {MemberRow} m
+   */
+  const link = ({ owner_id: id }) =>
+    filterLink(address, `owner:${id.replace(/[%\p{White_Space}]/gu, encodeURIComponent)}`, owner(owners, id));
+
   /** @type {Column<MemberRow>[]} */
   const columns = [
-    { title: "Member", sort: "member", kind: "name", cell: (m) => owner(owners, m.owner_id) },
+    { title: "Member", sort: "member", kind: "name", cell: link },
     { title: "Partitions", sort: "partitions", kind: "number", cell: (m) => count(m.partitions) },
     { title: "Load", sort: "load", kind: "number wide", cell: (m) => percent(m.load) },
     { title: "Since", sort: "since", kind: "number wide", cell: (m) => ago(m.since, now) },
@@ -101,7 +118,7 @@ function membersView(address, group, now) {
   return html`
     <section id="members" class="card" aria-labelledby="members-title">
       <h2 id="members-title">Members ${plannerView(group, now)}</h2>
-      ${tableOf(table, members?.rows)}
+      ${tableOf(table, members)}
       ${members?.total === 0 && html`<p class="none">The group has no members.</p>`}
       ${isCut && html`<p class="none">The first ${members.rows.length} of ${count(members.total)}.</p>`}
     </section>
@@ -119,7 +136,7 @@ function plannerView({ summary, owners }, now) {
   }
 
   const since = summary.planner_since && ` for ${ago(summary.planner_since, now)}`;
-  return summary.planner && html`<small>planner: ${nameOf(owners, summary.planner)}${since}</small>`;
+  return summary.planner && html`<small>planner: ${name(nameOf(owners, summary.planner))}${since}</small>`;
 }
 
 /**
@@ -130,7 +147,9 @@ function plannerView({ summary, owners }, now) {
 function changesView({ changes }, now) {
   const items = changes.toReversed().map(
     ({ time, text, is_failure: isFailure }) => html`
-      <li class=${isFailure ? "bad" : ""}><time datetime=${time}>${clock(time, now)}</time> ${prose(text)}</li>
+      <li key=${time + text} class=${isFailure ? "bad" : ""}>
+        <time datetime=${time}>${clock(time, now)}</time> ${prose(text)}
+      </li>
     `,
   );
 
@@ -159,13 +178,13 @@ function partitionsView(address, { partitions, owners }, now) {
     { title: "Partition", sort: "partition", kind: "name", cell: link },
     { title: "Owner", sort: "owner", kind: "name", cell: (p) => (p.owner_id ? owner(owners, p.owner_id) : unknown) },
     { title: "Since", sort: "since", kind: "number wide", cell: (p) => ago(p.since, now) },
-    { title: "Events/s", sort: "rate", kind: "number wide", cell: (p) => count(p.rate) },
+    { title: "Events/s", sort: "rate", kind: "number wide", cell: (p) => perSecond(p.rate) },
     { title: "Lag", sort: "lag", kind: "number", cell: (p) => count(p.lag) },
     { title: "Behind", sort: "behind", kind: "number wide", cell: (p) => duration(p.lag_seconds) },
     { title: "Load", sort: "load", kind: "number wide", cell: (p) => percent(p.load) },
     { title: "Checkpoint", sort: "checkpoint", kind: "number wide", cell: (p) => ago(p.written_at, now) },
     { title: "State", sort: "state", kind: "state", cell: (p) => p.state },
-    { title: "Why", kind: "why wide", cell: (p) => p.why },
+    { title: "Why", name: "why", kind: "why wide", cell: (p) => p.why },
   ];
 
   // If the section shrank while the user types, the field would move down the screen.

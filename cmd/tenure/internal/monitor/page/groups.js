@@ -3,7 +3,7 @@
 import { linkTo } from "./address.js";
 import { count, unknown } from "./format.js";
 import { filterField, mainTable } from "./table.js";
-import { html, name } from "./text.js";
+import { html, path } from "./text.js";
 
 /** @import { Address } from "./address.js" */
 /** @import { Column } from "./table.js" */
@@ -16,7 +16,7 @@ const columns = [
     title: "Group",
     sort: "group",
     kind: "name",
-    cell: (g) => html`<a href=${linkTo({ group: g.group })}>${name(g.name)}</a>`,
+    cell: (g) => html`<a href=${linkTo({ group: g.group })}>${path(g.name.split("/"))}</a>`,
   },
   {
     title: "Owned",

@@ -2,7 +2,7 @@
 
 import { linkTo } from "./address.js";
 import { clock, count } from "./format.js";
-import { advice, html, name } from "./text.js";
+import { advice, html, path } from "./text.js";
 
 /** @import { View } from "./text.js" */
 /** @import { LossNotice, NoticePart } from "./types.js" */
@@ -28,7 +28,7 @@ export function lossView(loss, now) {
  * @returns {View}
  */
 function partView({ title, groups, more, do: steps }) {
-  const links = groups?.map((g) => html`<a href=${linkTo({ group: g.group })}>${name(g.name)}</a>`);
+  const links = groups?.map((g) => html`<a href=${linkTo({ group: g.group })}>${path(g.name.split("/"))}</a>`);
 
   return html`
     <div>

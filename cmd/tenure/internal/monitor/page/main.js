@@ -96,6 +96,7 @@ class App {
       content: connection.contentFor(address),
       history: this.#moves.answerFor(address),
       isCut: connection.isCut,
+      isWaiting: connection.isWaiting,
       heardAt: connection.heardAt,
       now: connection.now(),
     });

@@ -6,7 +6,7 @@ import { groupView } from "./group.js";
 import { groupsView } from "./groups.js";
 import { lossView } from "./loss.js";
 import { partitionView } from "./partition.js";
-import { advice, html, name, prose } from "./text.js";
+import { advice, html, name, path, prose } from "./text.js";
 
 /** @import { Address } from "./address.js" */
 /** @import { MovesAnswer } from "./connection.js" */
@@ -22,6 +22,7 @@ const manyPartitions = 32;
  * @property {Content | undefined} content
  * @property {MovesAnswer | undefined} history of the open partition
  * @property {boolean} isCut the monitor does not respond
+ * @property {boolean} isWaiting it may only be slow
  * @property {number} heardAt when it last did, or 0
  * @property {number} now
  */
@@ -52,7 +53,7 @@ export function pageView(state) {
     <header>
       <nav aria-label="Breadcrumb">
         <a id="home" href="#/">Tenure</a>
-        <span id="where">${address.group && ` / ${namesIn(address).join("/")}`}</span>
+        <span id="where">${address.group && [" / ", path(namesIn(address))]}</span>
       </nav>
       <p id="live" class=${banner ? "off" : content && "on"} role="status">${status}</p>
     </header>
@@ -68,9 +69,9 @@ export function pageView(state) {
 }
 
 /** @param {State} state */
-function statusOf({ content, isCut }) {
+function statusOf({ content, isCut, isWaiting }) {
   if (isCut) {
-    return "disconnected";
+    return isWaiting ? "stale" : "disconnected";
   }
 
   if (content?.etcd) {
@@ -88,14 +89,14 @@ function statusOf({ content, isCut }) {
  * @param {State} state
  * @returns {Finding}
  */
-function disconnection({ content, heardAt }) {
+function disconnection({ content, isWaiting, heardAt }) {
   const since = heardAt > 0 ? ` since ${clock(heardAt, Date.now())}` : "";
   const shown = content ? " The page shows how it was then." : "";
 
   return {
     severity: "problem",
-    what: `Disconnected from the monitor${since}.${shown}`,
-    do: [{ text: "Reconnecting …" }],
+    what: `${isWaiting ? "No response from" : "Disconnected from"} the monitor${since}.${shown}`,
+    do: [{ text: isWaiting ? "Waiting …" : "Reconnecting …" }],
   };
 }
 
@@ -123,7 +124,7 @@ function namedGroupView({ address, content, now }, isFrozen) {
   return html`
     <section id="group">
       <div class="bar">
-        <h1>${names.join(" / ")}${namespace}</h1>
+        <h1>${path(names, " / ")}${namespace}</h1>
         ${isLarge && html`<button type="button" id="find" onClick=${find}>Find a partition</button>`}
       </div>
       ${body}
@@ -139,7 +140,7 @@ function missingView({ missing, refusal }) {
   // A readable name is a valid address.
   const links = missing?.similar.map((similar) => {
     const group = similar.replace(/[?#]/g, encodeURIComponent);
-    return html`<li><a href=${linkTo({ group })}>${name(similar)}</a></li>`;
+    return html`<li><a href=${linkTo({ group })}>${path(similar.split("/"))}</a></li>`;
   });
 
   return html`

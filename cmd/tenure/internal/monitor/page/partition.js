@@ -35,7 +35,7 @@ export function partitionView(address, group, history, now) {
   }
 
   return html`
-    <aside id="partition" aria-labelledby="partition-title">
+    <aside key=${address.partition} id="partition" aria-labelledby="partition-title">
       <div class="bar">
         <h2 id="partition-title">Partition ${name(address.partition)}</h2>
         <a id="close" class="button" href=${linkTo({ ...address, partition: "" })}>Close</a>
@@ -129,7 +129,9 @@ function moves(history, isJob, now) {
   /** @param {Move} move */
   const moveView = ({ owner_id: id, time, reason, error }) => {
     const words = id ? [id, reason, error] : [isJob ? "" : "unowned", reason || "released by its owner", error];
-    return html`<li>${time && html`<time>${clock(time, now)}</time>`} ${prose(words.filter(Boolean).join(": "))}</li>`;
+    const text = words.filter(Boolean).join(": ");
+
+    return html`<li key=${`${time} ${text}`}>${time && html`<time>${clock(time, now)}</time>`} ${prose(text)}</li>`;
   };
 
   return history.moves.toReversed().map(moveView);

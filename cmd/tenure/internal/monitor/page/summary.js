@@ -1,7 +1,7 @@
 // The figures at the top of a group's page.
 
-import { linkTo } from "./address.js";
-import { ago, count, duration } from "./format.js";
+import { ago, count, duration, perSecond } from "./format.js";
+import { filterLink } from "./table.js";
 import { html } from "./text.js";
 
 /** @import { Address } from "./address.js" */
@@ -26,27 +26,13 @@ export function summaryView(address, group, now) {
   const g = group.summary;
   const [first, ...rest] = g.job ? jobTiles(g) : streamTiles(group, now);
 
-  /**
-   * If the address has that filter already, the link alone would do nothing.
-   * @param {MouseEvent & {currentTarget: HTMLAnchorElement}} event
-   */
-  const showTable = (event) => {
-    if (event.currentTarget.href === location.href) {
-      document.querySelector(".listing")?.scrollIntoView();
-    }
-  };
-
   /** @param {Tile} tile */
-  const tileView = ({ title, text, isBad, state }) => {
-    const link = linkTo({ ...address, filter: `state:${state}`, page: "" });
-
-    return html`
-      <div key=${title} class=${isBad ? "bad" : ""}>
-        <dt>${title}</dt>
-        <dd>${state ? html`<a href=${link} onClick=${showTable}>${text}</a>` : text}</dd>
-      </div>
-    `;
-  };
+  const tileView = ({ title, text, isBad, state }) => html`
+    <div key=${title} class=${isBad ? "bad" : ""}>
+      <dt>${title}</dt>
+      <dd>${state ? filterLink(address, `state:${state}`, text) : text}</dd>
+    </div>
+  `;
 
   return html`
     <dl id="sums">${[first, ...troubleTiles(g), ...rest, ...limitTiles(group)].map(tileView)}</dl>
@@ -70,7 +56,7 @@ function streamTiles(group, now) {
       isBad: g.needs_attention && g.unowned > 0,
     },
     { title: "Members", text: count(members), isBad: g.needs_attention && members === 0 },
-    { title: "Events/s", text: count(group.rate) },
+    { title: "Events/s", text: perSecond(group.rate) },
   ];
 
   if (g.lag !== undefined) {

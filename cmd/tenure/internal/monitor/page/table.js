@@ -1,7 +1,7 @@
 // Tables. The monitor filters, sorts and pages them, so each control only changes the address.
 
 import { linkTo } from "./address.js";
-import { count, unknown } from "./format.js";
+import { count } from "./format.js";
 import { html } from "./text.js";
 
 /** @import { Address } from "./address.js" */
@@ -14,6 +14,7 @@ import { html } from "./text.js";
  * @property {string} title
  * @property {(row: R) => View} cell
  * @property {string} [sort] its name in the address, if it can be sorted by
+ * @property {string} [name] the monitor's name for it. Defaults to sort
  * @property {string} [kind] its classes: "number" aligns it right and sorts it descending; "wide" hides it on phones
  */
 
@@ -27,17 +28,16 @@ import { html } from "./text.js";
  */
 
 /**
- * Returns a table without the columns that are empty in every row. While its rows are loading, it keeps its headings,
- * because one of them may have the focus.
+ * Returns a table without the columns that are empty on all its pages, unless it is sorted by one. While its rows are
+ * loading, it keeps its headings, because one of them may have the focus.
  * @template {{is_problem?: boolean}} R
  * @param {Table<R>} table
- * @param {R[] | undefined} rows
+ * @param {Rows<R> | undefined} rows
  * @returns {View}
  */
 export function tableOf(table, rows) {
-  /** @param {View} cell */
-  const hasValue = (cell) => Boolean(cell) && cell !== unknown;
-  const columns = table.columns.filter((column) => rows?.some((row) => hasValue(column.cell(row))) ?? true);
+  const shown = [...(rows?.filled ?? []), table.order.replace(/^-/, "")];
+  const columns = table.columns.filter(({ sort, name = sort }) => !rows || (name && shown.includes(name)));
 
   /** @param {R} row */
   const line = (row) => html`
@@ -50,7 +50,7 @@ export function tableOf(table, rows) {
     <div class="scroll">
       <table>
         <thead><tr>${columns.map((column) => heading(table, column))}</tr></thead>
-        <tbody>${rows?.map(line)}</tbody>
+        <tbody>${rows?.rows.map(line)}</tbody>
       </table>
     </div>
   `;
@@ -93,48 +93,76 @@ function heading(table, { title, sort, kind }) {
  */
 export function mainTable(address, noun, table, rows) {
   if (rows && rows.total > 0 && rows.matches === 0) {
-    return html`<p class="none">None of the ${count(rows.total)} ${noun} matches “${address.filter.trim()}”.</p>`;
+    return html`<p class="none">None of the ${count(rows.total)} ${noun} matches “<bdi>${address.filter.trim()}</bdi>”.</p>`;
   }
 
   /** @param {string} sort */
   const linkToOrder = (sort) => linkTo({ ...address, sort, page: "" });
 
-  return [
-    tableOf({ ...table, order: address.sort, linkToOrder }, rows?.rows),
-    rows ? pager(address, rows) : html`<p class="none">Not loaded yet.</p>`,
-  ];
+  return [tableOf({ ...table, order: address.sort, linkToOrder }, rows), pager(address, rows)];
 }
 
 /**
- * Returns which rows a table shows, unless that is all, with links to its other pages.
+ * Returns which rows a table shows, unless that is all, with links to its other pages. One of these may have the focus,
+ * so they stay while the rows are loading, and on the first and the last page.
  * @param {Address} address
- * @param {Rows<unknown>} rows
+ * @param {Rows<unknown> | undefined} rows
  * @returns {View}
  */
-function pager(address, { rows, total, matches, page, pages, first }) {
-  if (rows.length === total) {
+function pager(address, rows) {
+  if (rows && rows.rows.length === rows.total) {
     return null;
   }
+
+  const page = rows?.page ?? Math.max(1, Number.parseInt(address.page, 10) || 1);
+  const pages = rows?.pages ?? Infinity;
 
   /**
    * @param {string} text
    * @param {number} to
    */
-  const link = (text, to) =>
-    to >= 1 &&
-    to <= pages &&
-    html`<a key=${text} href=${linkTo({ ...address, page: to > 1 ? String(to) : "" })}>${text}</a>`;
+  const link = (text, to) => {
+    const exists = to >= 1 && to <= pages;
+    const href = exists ? linkTo({ ...address, page: to > 1 ? String(to) : "" }) : undefined;
 
-  const range = pages > 1 ? `${count(first)} to ${count(first + rows.length - 1)} of ` : "";
-  const filtered = matches < total ? ` matching, of ${count(total)} in all` : "";
+    return html`<a key=${text} href=${href} role="link" tabindex="0" aria-disabled=${!exists}>${text}</a>`;
+  };
 
   return html`
     <p class="pager">
-      <span>${range}${count(matches)}${filtered}</span>
-      ${link("Previous", page - 1)}
-      ${link("Next", page + 1)}
+      <span>${rows ? rangeOf(rows) : "Not loaded yet."}</span>
+      ${pages > 1 && [link("Previous", page - 1), link("Next", page + 1)]}
     </p>
   `;
+}
+
+/** @param {Rows<unknown>} rows */
+function rangeOf({ rows, total, matches, pages, first }) {
+  const range = pages > 1 ? `${count(first)} to ${count(first + rows.length - 1)} of ` : "";
+  const filtered = matches < total ? ` matching, of ${count(total)} in all` : "";
+
+  return `${range}${count(matches)}${filtered}`;
+}
+
+/**
+ * Returns a link that filters the main table.
+ * @param {Address} address
+ * @param {string} filter
+ * @param {View} text
+ * @returns {View}
+ */
+export function filterLink(address, filter, text) {
+  /**
+   * If the address has that filter already, the link alone would do nothing.
+   * @param {MouseEvent & {currentTarget: HTMLAnchorElement}} event
+   */
+  const showTable = (event) => {
+    if (event.currentTarget.href === location.href) {
+      document.querySelector(".listing")?.scrollIntoView();
+    }
+  };
+
+  return html`<a href=${linkTo({ ...address, filter, page: "" })} onClick=${showTable}>${text}</a>`;
 }
 
 /**

@@ -14,7 +14,14 @@
 
 /**
  * @template R
- * @typedef {{rows: R[], total: number, matches: number, page: number, pages: number, first: number}} Rows
+ * @typedef {object} Rows
+ * @property {R[]} rows
+ * @property {number} total
+ * @property {number} matches
+ * @property {number} page
+ * @property {number} pages
+ * @property {number} first
+ * @property {string[]} filled
  */
 
 /** @typedef {{text: string, command?: string}} Advice */
