@@ -239,6 +239,6 @@ func TestRunJob_ReportsWorkerThatForgetsToCloseDescriptor3(t *testing.T) {
 	r.logged("a worker that reads descriptor 4 until EOF must close descriptor 3 first", 1)
 
 	require.Eventually(t, func() bool {
-		return strings.Contains(f.operate("partition list orders/billing").stdout, "its handler has run for over")
+		return strings.Contains(f.operate("partition list orders/billing -o json").stdout, `"slow"`)
 	}, harness.Timeout, 100*time.Millisecond)
 }

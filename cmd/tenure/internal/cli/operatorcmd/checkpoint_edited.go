@@ -95,7 +95,7 @@ func (s *groupScope) refuseContradictions(
 
 	return problem.Misuse(
 		"nothing was changed: sequence_number and offset name different events in the lines of partitions: "+
-			inspect.Some(refused, 8),
+			inspect.SomeTexts(refused, 8),
 		"To resume after sequence_number, remove the offset from those lines, and run the command again. If only the "+
 			"offset is right, correct sequence_number.")
 }

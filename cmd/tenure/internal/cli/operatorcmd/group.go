@@ -196,7 +196,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	if len(foreign) > 0 {
 		contents += fmt.Sprintf("; except for %s: %s (if nothing needs them, use etcdctl del)",
 			screen.Count(len(foreign), "key that is not a valid record", "keys that are not valid records"),
-			inspect.Some(lists.Map(foreign, strconv.Quote), 8))
+			inspect.SomeTexts(lists.Map(foreign, strconv.Quote), 8))
 	}
 
 	if err := s.noteUnrestorable(snapshot, foreign); err != nil {
