@@ -110,6 +110,19 @@ func (t target) allowSkips() advice.Advice {
 		"events are to blame, allow more skips:", "tenure partition retry", t.operands()...).With("--allow-skips", "100"))
 }
 
+// slowSteps returns what to do about partitions that are [Slow].
+func (v *View) slowSteps(t target) []advice.Advice {
+	all := steps(t.restart(), advice.Text("It may wait for a lock, for a connection from an exhausted pool, or for "+
+		"the reader of its output; its owner's log says more. Except for the last, a stall limit (--stall-limit, or "+
+		"Options.StallLimit in Go) cancels such a call automatically."))
+
+	if v.Summary.Job {
+		return append(steps(letPartRun()), all...)
+	}
+
+	return all
+}
+
 // remedy returns what to do about partitions in a failing state, of which p is an example.
 func (v *View) remedy(p Partition, t target, now time.Time) []advice.Advice {
 	c := p.Condition

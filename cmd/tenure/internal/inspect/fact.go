@@ -148,16 +148,7 @@ func (v *View) factsOfUnusual(p Partition, now time.Time) (all []fact) {
 		}
 
 		slow := addCondition(state, Warning, "")
-		slow.do = func(t target) []advice.Advice {
-			all := steps(t.restart(), advice.Text("It may wait for a lock, for a connection from an exhausted pool, or for "+
-				"the reader of its output; its owner's log says more. Except for the last, a stall limit (--stall-limit, or "+
-				"Options.StallLimit in Go) cancels such a call automatically."))
-			if v.Summary.Job {
-				return append(steps(letPartRun()), all...)
-			}
-
-			return all
-		}
+		slow.do = v.slowSteps
 
 		// No call is slow, only a key.
 		if c.Reason == "" {
