@@ -16,7 +16,7 @@ import (
 func readMetrics(t *testing.T, tr tree) surface {
 	t.Helper()
 
-	// That test has no job, so it misses the monitor's metrics of jobs. A name counts only if the source has it too.
+	// In earlier commits, that test misses the monitor's metrics of jobs. So a name counts only if the source has it too.
 	inSource := make(map[string]bool)
 	for file, literals := range productStrings(t, tr) {
 		for _, literal := range literals {
