@@ -1,7 +1,7 @@
 # The image of a Go service: its static binary, the tenure command for operators, and CA certificates. The command has
 # the version of Tenure that your module requires. Build it in the root of your module:
 #
-#   go get -tool github.com/tenure-go/tenure/cmd/tenure
+#   go mod edit -tool github.com/tenure-go/tenure/cmd/tenure && go mod tidy
 #   docker build -t registry.example.com/orders:1.0.0 .
 #
 # In Tenure's own repository, add: -f examples/service/Dockerfile --build-arg PACKAGE=./examples/service

@@ -32,9 +32,9 @@ only inspect them, use "tenure peek".
 
 Other programs: The command refuses to join a group that other programs consume from, such as Go
 programs, "tenure run" or Event Hubs SDK clients, even while they are stopped. It exits if one joins
-later. It also refuses a group that has only imported checkpoints, which may be theirs. --share-group
-allows all that. The command does not disconnect event hub readers outside its group unless you add
---exclusive.
+later. It also refuses a group that has only imported checkpoints, which may be theirs.
+--share-group allows all that. The command does not disconnect event hub readers outside its group
+unless you add --exclusive.
 
 ` + consume.HubHelp + `
 If Event Hubs rejects the key, the command rereads the connection string file. A process that cannot
