@@ -181,7 +181,7 @@ func TestOutput_ShortensPodNamesOnTerminal(t *testing.T) {
 	require.Contains(t, s.command("member", "show", "orders/pods", "web-3/2f1c").stdout, "2f1c3a90-1111-")
 	x := onTerminal(t, "top", "orders/pods", "--endpoints", s.endpoints)
 	x.shows(" …x2k4p", "web-3/2f1c")
-	x.press("\t/" + pod + "q8\r\r")
+	x.press("\t/q8\r\r")
 	x.shows("only owned by …q8wzt", ">1 ")
 }
 

@@ -117,7 +117,7 @@ func (v *View) slowSteps(t target) []advice.Advice {
 		"Options.StallLimit in Go) cancels such a call automatically."))
 
 	if v.Summary.Job {
-		return append(steps(letPartRun()), all...)
+		return append(all, letPartRun())
 	}
 
 	return all

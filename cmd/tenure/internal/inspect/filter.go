@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -53,9 +54,10 @@ func ParseFilter(typed string) Filter {
 	for _, text := range fields[:min(len(fields), maxFilterWords)] {
 		word := filterWord{text: folder.Fold(text)}
 
-		// The user has typed "state: paused".
-		if last := len(f.words) - 1; last >= 0 && f.words[last].text == statePrefix {
-			word.text = statePrefix + word.text
+		// The user has typed a space after a prefix.
+		if last := len(f.words) - 1; last >= 0 && slices.Contains([]string{statePrefix, ownerPrefix}, f.words[last].text) {
+			text = f.words[last].text + text
+			word.text = folder.Fold(text)
 			f.words = f.words[:last]
 		}
 
@@ -63,7 +65,8 @@ func ParseFilter(typed string) Filter {
 			word.state = state
 		}
 
-		if id, isOwner := strings.CutPrefix(text, ownerPrefix); isOwner {
+		// The ID keeps its case.
+		if _, id, _ := strings.Cut(text, ":"); strings.HasPrefix(word.text, ownerPrefix) {
 			word.member = id
 			if decoded, err := url.PathUnescape(id); err == nil {
 				word.member = decoded

@@ -62,6 +62,8 @@ func withoutAccent(r rune) rune {
 		return 'l'
 	case 'đ':
 		return 'd'
+	case '’':
+		return '\''
 	}
 
 	if unicode.Is(unicode.Mn, r) {
