@@ -47,6 +47,7 @@ func (g ratedGroup) write(owner, writer string, position int64) map[string]int {
 	s.Ownerships.Put("0", tenure.Ownership{PartitionID: "0", OwnerID: owner})
 	s.Checkpoints.Put("0", tenure.Checkpoint{PartitionID: "0", OwnerID: writer, Position: tenure.At(position)})
 	g.metrics.Groups.Update(s, time.Now())
+	g.metrics.Groups.observeAll(g.metrics.Hubs)
 
 	return testkit.ReadMetrics(g.t, g.metrics)
 }
@@ -58,11 +59,11 @@ func TestMetrics_RateIgnoresResets(t *testing.T) {
 		g := runAtRateOf7(t)
 
 		// An operator skips a million events.
-		require.NotContains(t, g.reset(1_000_000), rateSeries)
+		require.Subset(t, g.reset(1_000_000), map[string]int{rateSeries: 0}, "no process owns the partition")
 		require.Equal(t, 7, g.checkpoint(1_000_014)[rateSeries])
 
 		// The operator replays all events.
-		require.NotContains(t, g.reset(0), rateSeries)
+		require.Subset(t, g.reset(0), map[string]int{rateSeries: 0})
 		require.Equal(t, 7, g.checkpoint(14)[rateSeries])
 	})
 }

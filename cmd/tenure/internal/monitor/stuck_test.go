@@ -21,7 +21,7 @@ func (f *fleet) requireStuck(partitions int) {
 	f.t.Helper()
 	group := f.lag.group()
 
-	require.Equal(f.t, partitions, f.page.Groups.lastObserved(group).Stuck)
+	require.Equal(f.t, partitions, f.page.Groups.lastObserved(group).summary.Stuck)
 	require.Equal(f.t, partitions, f.page.Groups.live(group, f.page.Hubs.lagsOf(group), time.Now()).Summary.Stuck)
 }
 
