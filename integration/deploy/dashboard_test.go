@@ -267,6 +267,18 @@ func TestDashboard_MarksIncompleteLag(t *testing.T) {
 	require.Equal(t, map[string]float64{"billing: at least": 3}, shown.values["Lag"])
 }
 
+// The hub hangs. The owners have no unhandled event, and cannot tell whether any are waiting.
+func TestDashboard_ShowsNoTimeBehindIfLagIsUnknown(t *testing.T) {
+	behind := func(seconds, unmeasured string) map[string]float64 {
+		changes := map[string]string{"partition_lag_seconds": seconds, "group_partitions_unmeasured": unmeasured}
+		return firstScreen(t, monitorOf("monitor", "a", "billing", changes)).values["Time behind"]
+	}
+
+	require.Equal(t, map[string]float64{"billing": 0}, behind("0x5", "0x5"))
+	require.Equal(t, map[string]float64{"billing": 9}, behind("9x5", "_"))
+	require.Empty(t, behind("0x5", "_"))
+}
+
 func TestDashboard_CountsUnownedPartitionsUnlessScaledToZero(t *testing.T) {
 	withLag := func(lag string) map[string]float64 {
 		stopped := map[string]string{"group_members": "0x5", "group_partitions_unowned": "4x5", "partition_lag_events": lag}
