@@ -131,7 +131,6 @@ func TestChart_RunsGoProgram(t *testing.T) {
 	require.NoError(t, err, "%s", listed)
 	require.Contains(t, string(listed), "orders")
 
-
 	root := etcd.Client(t, func(c *clientv3.Config) { c.Username, c.Password = "root", password })
 	owned := func() (values string, ttl int64) {
 		found, err := root.Get(t.Context(), "/team/", clientv3.WithPrefix())
