@@ -4,13 +4,14 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"net"
 )
 
 const (
 	// bufferSize fits two frames of the maximum size that the SDK allows. A larger size means that the data is not
 	// AMQP.
-	bufferSize = 128 << 10
+	bufferSize = 2 * sdkFrameSize
 
 	headerSize = 8 // of a frame, and also of a protocol header
 )
@@ -123,12 +124,32 @@ type message struct {
 	parts [][]byte // each frame's part of the message
 }
 
-// convert replaces the message if the SDK would reject it. The new message is put into the first frame, because links
-// count frames and the SDK accepts frames of any size.
+var errOutgrown = errors.New("with its unsupported values as text, the event does not fit into its frames")
+
+// convert replaces the message if the SDK would reject it. It adds no frame, see [serviceFrameSize].
 func (m *message) convert() {
-	if converted, changed := normalize(bytes.Join(m.parts, nil)); changed {
-		clear(m.parts)
-		m.parts[0] = converted
+	original := bytes.Join(m.parts, nil)
+	converted, changed := normalize(original)
+
+	room := 0
+	for _, head := range m.heads {
+		room += max(0, sdkFrameSize-len(head))
+	}
+
+	// A placeholder is hardly longer than the original.
+	if changed && len(converted) > room {
+		converted, changed = undecoded(original, errOutgrown)
+	}
+
+	// Not even that fits if the service has exceeded its frame size.
+	if !changed || len(converted) > room {
+		return
+	}
+
+	for i, head := range m.heads {
+		n := min(len(converted), max(0, sdkFrameSize-len(head)))
+		m.parts[i] = converted[:n]
+		converted = converted[n:]
 	}
 }
 
@@ -162,15 +183,7 @@ func parseTransfer(frame []byte) (t transfer, ok bool) {
 		fieldAborted = 9
 	)
 
-	// The header has the size (4 bytes), the offset of the body in units of 4 bytes, the type, and the channel (2 bytes).
-	// Type 0 is AMQP, and 1 is SASL.
-	begin := 4 * int(frame[4])
-	hasValidOffset := headerSize <= begin && begin <= len(frame)
-	if frame[5] != 0 || !hasValidOffset {
-		return t, false
-	}
-
-	kind, _, performative, rest := section(frame[begin:])
+	kind, performative, rest := performativeOf(frame)
 	if kind != performativeTransfer {
 		return t, false
 	}
@@ -194,6 +207,25 @@ func parseTransfer(frame []byte) (t transfer, ok bool) {
 	}
 
 	return t, true
+}
+
+// performativeOf splits the body of a complete frame. kind is 0 if it is no AMQP frame, or has no body.
+func performativeOf(frame []byte) (kind uint64, performative, rest []byte) {
+	if len(frame) < headerSize {
+		return 0, nil, nil
+	}
+
+	// The header has the size (4 bytes), the offset of the body in units of 4 bytes, the type, and the channel (2 bytes).
+	// Type 0 is AMQP, and 1 is SASL.
+	begin := 4 * int(frame[4])
+	hasValidOffset := headerSize <= begin && begin <= len(frame)
+	if frame[5] != 0 || !hasValidOffset {
+		return 0, nil, nil
+	}
+
+	kind, _, performative, rest = section(frame[begin:])
+
+	return kind, performative, rest
 }
 
 func isTrue(value []byte) bool {
