@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -152,7 +152,7 @@ func (s *service) change(arrivals, departures int) {
 	}
 
 	for range arrivals {
-		id := uuid.NewString()
+		id := uuid.New().String()
 		s.tenants[id] = &tenant{arrivedAt: time.Now(), gone: make(chan struct{})}
 		table = append(table, id)
 	}

@@ -8,9 +8,9 @@ import (
 	"os"
 	"syscall"
 	"time"
+	"uuid"
 
 	"github.com/gofrs/flock"
-	"github.com/google/uuid"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap/zapcore"
 
@@ -150,7 +150,7 @@ func Embed(ctx context.Context, dir, socket string, configure func(*embed.Config
 	c.InitialCluster = c.InitialClusterFromName(c.Name)
 
 	// etcd uses the token only for new data. It makes the cluster ID unique.
-	c.InitialClusterToken = uuid.NewString()
+	c.InitialClusterToken = uuid.New().String()
 
 	configure(c)
 
