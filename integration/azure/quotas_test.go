@@ -30,7 +30,7 @@ func TestConnections_DependOnPartitionsAndTier(t *testing.T) {
 		{"billing", 4, 1},
 		{"billing", 9, 3},
 		{"$Default", 32, 1}, // The tier may be Basic.
-		{"$Default", 40, 8},
+		{"$Default", 40, 10},
 	} {
 		t.Run(fmt.Sprint(c.group, c.partitions), func(t *testing.T) {
 			t.Parallel()
@@ -63,7 +63,7 @@ func TestConnections_AreGivenBackInFullNamespace(t *testing.T) {
 	f.requireOnceInOrder()
 }
 
-// Any of the eight connections may be the one that is admitted.
+// Any of the connections may be the one that is admitted.
 func TestConnections_OneIsEnoughAfterOutage(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, hubsim.Options{Partitions: 32, Events: 32})
@@ -127,7 +127,7 @@ func TestConnections_StopAfterReachingAnotherHub(t *testing.T) {
 	f.hub.Heal()
 
 	m.awaitHandled(128)
-	require.LessOrEqual(t, f.front.Connections(), 8)
+	require.LessOrEqual(t, f.front.Connections(), 16)
 }
 
 func TestConnections_CommandsNeedOnlyOne(t *testing.T) {

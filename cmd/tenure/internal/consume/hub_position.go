@@ -83,8 +83,8 @@ func (c *Client) receiveAt(
 
 	for {
 		var events []*azeventhubs.ReceivedEventData
-		err := c.withLink(ctx, partition, hubclient.Brief, options, func(link *azeventhubs.PartitionClient) (err error) {
-			bounded, cancel := context.WithTimeout(ctx, hubTimeout)
+		err := c.withLink(ctx, partition, hubclient.Brief, options, func(link queuedLink) (err error) {
+			bounded, cancel := context.WithTimeout(ctx, link.timeout)
 			defer cancel()
 
 			events, err = link.ReceiveEvents(bounded, 1, nil)
@@ -97,10 +97,17 @@ func (c *Client) receiveAt(
 	}
 }
 
+// queuedLink is a link that may have to wait until the others on its connection are authorized.
+type queuedLink struct {
+	*azeventhubs.PartitionClient
+
+	timeout time.Duration // for an event that is known to exist
+}
+
 // withLink calls read with a new link. After [hubclient.ErrGivenBack], the caller must try again.
 func (c *Client) withLink(
 	ctx context.Context, partition string, use hubclient.Use, options *azeventhubs.PartitionClientOptions,
-	read func(*azeventhubs.PartitionClient) error,
+	read func(queuedLink) error,
 ) error {
 	connection := c.Borrow(ctx, use)
 	defer connection.Release()
@@ -111,7 +118,8 @@ func (c *Client) withLink(
 	}
 	defer closeLink(ctx, link)
 
-	if err := read(link); err != nil {
+	timeout := hubTimeout + time.Duration(connection.Others())*slowAuthorization
+	if err := read(queuedLink{PartitionClient: link, timeout: timeout}); err != nil {
 		return connection.Failed(err)
 	}
 
