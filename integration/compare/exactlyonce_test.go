@@ -34,6 +34,7 @@ func benchExactlyOnce(t *testing.T, m mode) figures {
 		"1 call, 1 ms":   measure(exactlyOnce(t, 1, time.Millisecond, m.turn())),
 		"16 calls, 1 ms": measure(exactlyOnce(t, 16, time.Millisecond, m.turn())),
 		"batches":        measure(batchesExactlyOnce(t, m.turn())),
+		"size 100":       measure(exactlyOnceOfSize(t, 100, 1, 0, m.turn())),
 	}
 }
 
@@ -89,6 +90,12 @@ func newPool(t *testing.T, connections int, delay time.Duration) *pgxpool.Pool {
 // transactions.
 func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration) []candidate {
 	t.Helper()
+	return exactlyOnceOfSize(t, 1, calls, delay, turn)
+}
+
+// exactlyOnceOfSize is [exactlyOnce] with up to size events in each of Tenure's transactions. Each has its own insert.
+func exactlyOnceOfSize(t *testing.T, size, calls int, delay, turn time.Duration) []candidate {
+	t.Helper()
 	pool := newPool(t, calls+1, delay)
 	db, err := exactlyonce.Pgx(t.Context(), pool)
 	require.NoError(t, err)
@@ -103,12 +110,19 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration) []candidate
 	recorded := func(t *testing.T) measures {
 		var applied atomic.Int64
 		started := make(chan struct{})
-		handler := exactlyonce.Events(db, 1, 0,
+		handler := exactlyonce.Events(db, size, 0,
 			func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
-				if applied.Add(1) == 1 {
-					close(started)
+				for _, event := range events {
+					if applied.Add(1) == 1 {
+						close(started)
+					}
+
+					if err := insert(ctx, tx, event.Value); err != nil {
+						return err
+					}
 				}
-				return insert(ctx, tx, events[0].Value)
+
+				return nil
 			})
 		source := consumer.Source{Group: groupOf(fmt.Sprint("turn-", latest.Add(1))), Partitions: balancer.Fixed("0")}
 		stream := consumer.Poll(source, time.Second, endless)
