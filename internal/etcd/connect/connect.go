@@ -406,7 +406,7 @@ func (c *Connection) requestStatus(ctx context.Context, endpoints []string) <-ch
 				// No permission on the prefix would help. The version itself is in the status that we did not get.
 				err = c.settings.problem(tenure.ErrUnsupported,
 					endpoint+" reports its status only to root, as etcd 3.6.0 to 3.6.11 do",
-					"Upgrade etcd to 3.6.14 or newer. Do not connect as root instead.")
+					"Upgrade etcd to 3.6.18 or newer. Do not connect as root instead.")
 			case err != nil:
 				err = fmt.Errorf("%s does not respond: %w", endpoint, err)
 			case status.Header.GetClusterId() == 0:

@@ -34,6 +34,6 @@ func TestOpen_NamesVersionsThatDenyStatus(t *testing.T) {
 
 	// Only an upgrade helps, so even a consumer, which waits for etcd, gets the error.
 	_, err := open(t, connect.Settings{Endpoints: etcd.Endpoints(), Wait: true})
-	requireProblem(t, err, tenure.ErrUnsupported, "3.6.0 to 3.6.11", "Upgrade etcd to 3.6.14")
+	requireProblem(t, err, tenure.ErrUnsupported, "3.6.0 to 3.6.11", "Upgrade etcd to 3.6.18")
 	require.NotContains(t, err.Error(), "grant-permission")
 }
