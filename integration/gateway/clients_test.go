@@ -98,7 +98,7 @@ func buildJava(project string, sources ...string) ([]string, error) {
 			if err := os.RemoveAll(dir); err != nil {
 				return err
 			}
-			return run("mvn", "--batch-mode", "--quiet", "--file", pom, "dependency:copy-dependencies",
+			return run("mvn", "--batch-mode", "--quiet", "--file", pom, "validate", "dependency:copy-dependencies",
 				"-DoutputDirectory="+libraries)
 		})
 		if err != nil {

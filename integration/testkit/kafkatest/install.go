@@ -20,7 +20,7 @@ import (
 var pom []byte
 
 // errNone means that the machine lacks the programs that install and run Kafka.
-var errNone = errors.New("needs Java 25 or later and Maven")
+var errNone = errors.New("needs Java 25 or later and Maven 3.10 or later")
 
 // install returns Kafka's class path. The libraries are kept in bin/kafka until pom.xml changes.
 var install = sync.OnceValues(func() (string, error) {
@@ -62,8 +62,8 @@ func download(libraries string) error {
 		return err
 	}
 
-	maven := testkit.Command("mvn", "--batch-mode", "--quiet", "--file", project, "dependency:copy-dependencies",
-		"-DoutputDirectory="+libraries)
+	maven := testkit.Command("mvn", "--batch-mode", "--quiet", "--file", project,
+		"validate", "dependency:copy-dependencies", "-DoutputDirectory="+libraries)
 	if out, err := maven.CombinedOutput(); err != nil {
 		return fmt.Errorf("download Kafka with Maven: %w\n%s", err, out)
 	}
