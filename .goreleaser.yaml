@@ -11,6 +11,7 @@ before:
     - env GOFLAGS=-buildvcs=true go build -o bin/release/tenure ./cmd/tenure
     - sh -c 'SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) bin/release/tenure man bin/release/man'
     - sh -c 'for shell in bash zsh fish; do bin/release/tenure completion $shell > bin/release/completions/tenure.$shell; done'
+    - integration/release/licenses.sh bin/release/licenses
     - integration/release/chart.sh bin/release/chart {{ if not .IsSnapshot }}{{ .Version }}{{ end }}
 
 builds:
@@ -29,7 +30,7 @@ archives:
     wrap_in_directory: true
     files:
       - LICENSE
-      - { src: cmd/tenure/internal/monitor/page/lib/*.LICENSE, dst: licenses, strip_parent: true }
+      - { src: bin/release/licenses, dst: licenses }
       - README.md
       - CHANGELOG.md
       - { src: bin/release/man/*, dst: man, strip_parent: true }
@@ -52,6 +53,7 @@ dockers_v2:
     tags: ["{{ .Version }}"]
     platforms: [linux/amd64, linux/arm64]
     dockerfile: deploy/Dockerfile
+    extra_files: [bin/release/licenses]
     build_args: { BINARY: release }
 
 # Signing is keyless: the certificate names the release workflow.

@@ -58,6 +58,10 @@ func buildImage(t *testing.T, dockerfile string, args ...string) builtImage {
 			user = command.User
 		case *instructions.CopyCommand:
 			require.Len(t, command.SourcePaths, 1)
+			if command.SourcePaths[0] == "/licenses" {
+				continue // integration/release tests them.
+			}
+
 			built.binaries[command.DestPath] = filepath.Join(root, command.SourcePaths[0])
 			requireStatic(t, built.binaries[command.DestPath])
 		case *instructions.EntrypointCommand:
