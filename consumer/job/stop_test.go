@@ -190,6 +190,8 @@ func TestDrain_OfAbsentMemberMovesItsPartsOnce(t *testing.T) {
 
 // The destination's proxy stops together with the process, during the part's only attempt.
 func TestShutdown_FailedCallFailsNoPart(t *testing.T) {
+	t.Parallel()
+
 	for name, failure := range map[string]error{"unmarked": errBroken, "permanent": tenure.Permanent(errBroken)} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, func(t *testing.T, f *fleet) {
