@@ -774,7 +774,7 @@ func TestStart_WithoutCheckpointIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// Somebody deletes the checkpoint of a running consumer that has a backlog.
+// Another client deletes the checkpoint of a running consumer that has a backlog.
 func TestStart_WarnsEachTimeItPassesOverEvents(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := newTopic("a", 0, 9)
