@@ -18,7 +18,7 @@ const exitStatusHelp = `Exit status:
     1  failure
     2  invalid flag, argument or environment variable
     3  etcd cannot be used: unreachable, wrong credentials or TLS settings, too old, or out of space
-    4  Event Hubs cannot be used: unreachable, unknown event hub, or wrong credentials; also if
+    4  Event Hubs cannot be used: unreachable, unknown event hub, or wrong credentials; or
        serve has stopped a program that did not follow a recreated event hub
     5  parts of a job failed permanently; all others are done
   126  run or serve cannot execute its program; 127: it cannot find it
