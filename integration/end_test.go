@@ -97,7 +97,9 @@ func TestExitAtEnd_AcceptsCheckpointWithOnlyOffset(t *testing.T) {
 	_, err := n.etcd.Client(t).Put(t.Context(), "/tenure/v1/localhost/orders/nightly/checkpoint/0", checkpoint)
 	require.NoError(t, err)
 
-	require.NoError(t, n.start().finish())
+	// Another client has stored that checkpoint, so the command needs the flag.
+	run := n.start("--share-group")
+	require.NoError(t, run.finish(), "%s", &run.log)
 	require.Equal(t, map[eventID]bool{{"1", 0}: true, {"1", 1}: true, {"1", 2}: true}, n.printed)
 }
 
@@ -143,7 +145,8 @@ func TestExitAtEnd_CorrectsNumberThatIsStoredWithLastOffset(t *testing.T) {
 	_, err := n.etcd.Client(t).Put(t.Context(), "/tenure/v1/localhost/orders/nightly/checkpoint/0", checkpoint)
 	require.NoError(t, err)
 
-	require.NoError(t, n.start().finish())
+	run := n.start("--share-group")
+	require.NoError(t, run.finish(), "%s", &run.log)
 	require.Empty(t, n.printed)
 }
 
