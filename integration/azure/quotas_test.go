@@ -5,6 +5,8 @@ package azure_test
 import (
 	"fmt"
 	"math"
+	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -154,6 +156,27 @@ func TestQueries_StayWithinQuota(t *testing.T) {
 
 	require.Len(t, f.consumeToEnd(), 256)
 	require.Zero(t, f.hub.Requests().Refused)
+}
+
+func TestQueries_CommandsShareQuotaWithFleet(t *testing.T) {
+	t.Parallel()
+	const partitions = 64
+	f := newFixture(t, hubsim.Options{Partitions: partitions, Events: partitions})
+	f.consumeToEnd()
+
+	backup := filepath.Join(t.TempDir(), "backup.jsonl")
+	f.run("checkpoint", "export", f.group, backup)
+	f.hub.Append("", partitions)
+
+	// Other clients leave only a part of the quota.
+	f.hub.EnforceQuotas(basicConnections, queriesPerSecond/2)
+
+	f.resetAll("latest")
+	f.requireCheckpoints(slices.Repeat([]int64{1}, partitions)...)
+
+	f.run("checkpoint", "import", f.group, backup, "--source", "eventhubs", "--allow-rewind")
+	f.requireCheckpoints(slices.Repeat([]int64{0}, partitions)...)
+	require.Positive(t, f.hub.Requests().Refused)
 }
 
 func TestQueries_QuotaHoldsNoEventBack(t *testing.T) {

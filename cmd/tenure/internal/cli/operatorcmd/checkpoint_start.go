@@ -28,9 +28,6 @@ import (
 // partition. And a plain reset creates no group, so that a deployment without --if-new fails at its first run, instead
 // of skipping events at its second.
 
-// quotaWait is for how long a run repeats a request that the hub refuses because of other runs.
-const quotaWait = 30 * time.Second
-
 // startGroup gives the named group its start position, if it is new.
 func startGroup(ctx context.Context, a *cli.App, f resetFlags, name string, to consume.Target) error {
 	group, err := readGroup(name)
@@ -67,20 +64,6 @@ func (s *groupScope) startIfNew(f resetFlags, to consume.Target) error {
 		s.Notef("the event hub has too many readers (will retry)")
 		if err := backoff.Wait(s.ctx); err != nil {
 			return fmt.Errorf("wait for a link: %w", err)
-		}
-	}
-}
-
-// whileBusy repeats a query about one partition while the hub throttles it. If the pods started over instead, none
-// might ever get through all partitions.
-func whileBusy(ctx context.Context, query func() (tenure.Checkpoint, error)) (tenure.Checkpoint, error) {
-	deadline := time.Now().Add(quotaWait)
-	backoff := retry.NewBackoff(time.Second, 4*time.Second)
-
-	for {
-		c, err := query()
-		if !hubclient.IsBusy(err) || time.Now().After(deadline) || backoff.Wait(ctx) != nil {
-			return c, err
 		}
 	}
 }
