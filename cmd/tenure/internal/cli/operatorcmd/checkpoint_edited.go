@@ -58,7 +58,7 @@ func (s *groupScope) refuseContradictions(
 	isRefused := make([]bool, len(lines))
 	var unchecked atomic.Int64
 
-	err := eachPartition(s.ctx, idsOf(targets), func(ctx context.Context, i int, id string) (err error) {
+	err := s.queryPartitions(idsOf(targets), func(ctx context.Context, i int, id string) (err error) {
 		at := lines[i].Position
 		if !hasBothFields(at) || isSameEvent(at, now.Checkpoints.Get(id).Position) || hasNewOffset(targets[i], at) {
 			return nil
