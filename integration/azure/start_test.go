@@ -362,7 +362,7 @@ func TestResetIfNew_SlowRunKeepsFasterOnesStart(t *testing.T) {
 	f := newOldHub(t)
 
 	// The slow run has found the group new, and waits for the hub.
-	f.network.Cut()
+	f.network.Silence()
 	slow := f.startIfNew("latest")
 	f.await("the slow run connects", func() bool { return f.front.Connections() > 0 })
 
