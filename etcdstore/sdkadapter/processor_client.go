@@ -110,9 +110,9 @@ func (c *PartitionClient) PartitionID() string { return c.id }
 // ReceiveEvents waits until it has count events, or ctx is done. As in the SDK, it returns ctx's error only if it has
 // no events.
 //
-// It returns no events while the lease is in doubt, and keeps waiting. If the link fails, the Processor logs that, and
-// opens another. So apart from ctx's, it has two errors, which are both an [azeventhubs.Error]. Close the client after
-// either:
+// It returns no events while the lease is in doubt, and keeps waiting. If the link fails, the SDK retries as its
+// RetryOptions say, and then the Processor logs that, and opens another. So apart from ctx's, it has two errors, which
+// are both an [azeventhubs.Error]. Close the client after either:
 //
 //   - [azeventhubs.ErrorCodeOwnershipLost] is normal: the partition moves, is paused or restarts, or Run is canceled.
 //     The program can still checkpoint. The next owner waits until the client is closed, for at most the drain timeout.

@@ -151,6 +151,9 @@ func (r *reader) readLink(ctx context.Context) error {
 }
 
 // awaitEvent waits for the next event that the program is to get.
+//
+// A deadline would cut the SDK's delays between retries short. But the SDK reconnects within this call, and the dialer
+// in its example for WebSockets ties the connection to the call's context. Each deadline would then drop all links.
 func (r *reader) awaitEvent(
 	ctx context.Context, l link, filter *hublink.Filter,
 ) (*azeventhubs.ReceivedEventData, error) {
