@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -55,7 +56,12 @@ func TestMonitor_StaysWithinChartsMemoryForLargestJob(t *testing.T) {
 
 	address := etcdtest.FreeAddress(t)
 	monitor := (&fleet{t: t, endpoints: etcd.Endpoints()[0]}).start("monitor", "--metrics-addr", address)
-	awaitServed(t, "http://"+address+"/metrics", `tenure_monitor_group_parts_done{group="local/export/may"} 90000`)
+
+	// This etcd shares its process with all other tests, so on a busy machine it needs over a minute for these records.
+	hasReadAll := func() bool {
+		return serves("http://"+address+"/metrics", `tenure_monitor_group_parts_done{group="local/export/may"} 90000`)
+	}
+	require.Eventually(t, hasReadAll, 5*time.Minute, 100*time.Millisecond)
 
 	// Ten clients request the job's page at once.
 	pages := make([]jobPage, 10)
