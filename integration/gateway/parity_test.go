@@ -396,6 +396,9 @@ func playStandby(f *fleet, program client) {
 
 // Three clients share a process, and so a gateway. They take partitions from each other until each has its share.
 func playThreeClients(f *fleet, program client) {
+	// On Azurite, a client that stops during a round can keep a partition until its ownership expires.
+	f.expiration = reopenExpiration
+
 	first := f.serve("first", pythonAsyncio)
 	first.awaitEvent("checkpointed", 9)
 	first.stop()
