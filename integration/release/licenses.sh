@@ -17,6 +17,15 @@ for platform in {linux,darwin}/{amd64,arm64}; do
 	GOOS=${platform%/*} GOARCH=${platform#*/} go-licenses save ./cmd/tenure --force --save_path "$scratch/saved" \
 		2>"$scratch/log" || { cat "$scratch/log" >&2; exit 1; }
 	cp -Rf "$scratch/saved/." "$out"
+
+	GOOS=${platform%/*} GOARCH=${platform#*/} go list -deps \
+		-f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/tenure >>"$scratch/modules"
+done
+
+# go-licenses saves one license for each package. But a module can have a second, for code that it has ported.
+sort -u "$scratch/modules" | while read -r module directory; do
+	mkdir -p "$out/$module"
+	find "$directory" -maxdepth 1 -type f -name 'LICENSE*' -exec cp -f {} "$out/$module" ';'
 done
 
 mkdir -p "$out/go"

@@ -44,7 +44,7 @@ func filesByModule(t *testing.T, licenses fs.FS, modules []*debug.Module) map[st
 	return files
 }
 
-// notices returns the names of a module's NOTICE files.
+// notices returns the names of a module's NOTICE and LICENSE files.
 func (u *user) notices(module *debug.Module) (names []string) {
 	u.t.Helper()
 
@@ -53,7 +53,8 @@ func (u *user) notices(module *debug.Module) (names []string) {
 	require.NoError(u.t, err, module.Path)
 
 	for _, entry := range entries {
-		if strings.HasPrefix(entry.Name(), "NOTICE") {
+		isNotice := strings.HasPrefix(entry.Name(), "NOTICE") || strings.HasPrefix(entry.Name(), "LICENSE")
+		if isNotice && !entry.IsDir() {
 			names = append(names, entry.Name())
 		}
 	}
