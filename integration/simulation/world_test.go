@@ -76,6 +76,7 @@ type world struct {
 
 	changedAt     time.Duration // when a process last started or ended
 	healedAt      time.Duration
+	skippedAt     time.Duration // when a consumer has last skipped an event
 	stirredUntil  time.Duration // see isQuiet
 	outageIsAlone bool          // Nothing else has happened to the fleet since the latest outage began.
 
