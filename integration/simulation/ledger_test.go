@@ -134,9 +134,15 @@ func (l *eventLog) replaceDatabase(with database) {
 			// After a reset, an applied event can head a batch that gets a RetryAfter. That delay is in etcd, so it stays.
 			e.history = history{wasLost: true, due: e.due, delayed: e.delayed, delayedIn: e.delayedIn}
 
-			// A reset has passed an event that no checkpoint knew to be applied.
-			if l.world().excuses(limitPassed, l.checkpoint.State.Reset && l.covers(e) && !l.summarizes(l.checkpoint, e)) {
+			// An operator has passed an event that no checkpoint knew to be applied.
+			isPassed := l.covers(e) && !l.summarizes(l.checkpoint, e)
+
+			switch {
+			case l.world().excuses(limitPassed, isPassed && l.checkpoint.State.Reset):
 				e.fate = fateUnsure
+			case isPassed && l.hasSkipRecord(e):
+				// Its call succeeded just before the skip, which is all that remains.
+				l.wasSkippedByHand(e)
 			}
 		}
 	}
