@@ -56,6 +56,29 @@ func TestMaxAttempts_HoldsForGroup(t *testing.T) {
 	}
 }
 
+// Unlike a shutdown, a move gives no reason to suspect that the destination is stopping too.
+func TestMaxAttempts_CountsCallThatFailsDuringMove(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		begun := make(chan struct{})
+		f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			close(begun)
+			<-call.Draining()
+
+			return false, errBroken
+		}), maxAttempts(1))
+		<-begun
+
+		// An operator moves the part to another process, and its only attempt fails meanwhile.
+		var count tally
+		second := f.start("b", count.handler(), maxAttempts(1), withoutRetry)
+		require.NoError(t,
+			admin.SetControl(t.Context(), f.observer.Store, f.group, groups.Drain, groups.Control{SetBy: "ann"}, "a"))
+
+		require.Equal(t, map[string]string{"0": "broken"}, second.failed())
+		require.Empty(t, count.all())
+	})
+}
+
 func TestRetryAfter_SurvivesDeploy(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls []time.Time

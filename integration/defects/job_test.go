@@ -14,9 +14,9 @@ func jobs() []Defect {
 		{"A part is done when a drain comes between two of its steps", []build.Edit{
 			edit(job, "part.go", `		case done:`, `		case done || ctx.Err() != nil:`),
 		}, Finder{job, "TestSteps_ResumesAfterEachShutdown"}},
-		{"A call that fails during a shutdown is not counted", []build.Edit{
+		{"A call that fails during a move is not counted", []build.Edit{
 			edit(job, "part.go", `errors.Is(err, driver.ErrStopped) && ctx.Err() != nil`, `ctx.Err() != nil`),
-		}, Finder{job, "TestMaxAttempts_HoldsForGroup"}},
+		}, Finder{job, "TestMaxAttempts_CountsCallThatFailsDuringMove"}},
 		{"Each restart retries the failed parts", []build.Edit{
 			edit(job, "job.go", `err != nil || len(found.open) > 0`, `err != nil`),
 		}, Finder{job, "TestRun_EndsAlthoughPartsCrashProcess"}},
