@@ -106,6 +106,8 @@ func etcdNodeFaults() []fault {
 			}, ""
 		}},
 		{"is restarted, one member after another", func(w *testbed, _ string) (func(), string) {
+			w.healPeers() // A starting etcd node needs its peers.
+
 			for i := range 3 {
 				w.etcd.Stop(i)
 				w.etcd.Restart(i)

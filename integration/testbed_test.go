@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
@@ -412,7 +413,9 @@ func (w *testbed) changesWhileIdle() []checker.Change {
 // removeControls removes all controls. No request of an operator has an effect after that.
 func (w *testbed) removeControls() {
 	w.t.Helper()
-	require.Eventually(w.t, func() bool { return w.try(w.tryRemoveControls) == nil }, awaitTimeout, pollInterval)
+	require.EventuallyWithT(w.t, func(t *assert.CollectT) {
+		assert.NoError(t, w.try(w.tryRemoveControls))
+	}, awaitTimeout, pollInterval)
 }
 
 // tryRemoveControls first removes a control that does not exist. After that, delayed requests of operators have no
