@@ -26,7 +26,7 @@ func loops() []Defect {
 		), Finder{consumer, "TestLoop_IgnoresAcknowledgementsAfterCancellation"}},
 		{"A batch that fails as a whole is not bisected", delivery("loop_acks.go",
 			`d.raiseSuspect(r.place, delay > 0, retry.IsOnlyCancellation(ctx, r.cause))`, `_ = delay`,
-		), simulation},
+		), Finder{consumer, "TestLoop_BisectsFailedBatch"}},
 		{"A throttled loop's window never grows", delivery("loop_throttle.go",
 			`max(0, w.throttle.limit(w.from)-w.size())`, `max(0, w.throttle.limit(0)-w.size())`,
 		), simulation},
