@@ -90,7 +90,9 @@ func configure(tb testing.TB, n int, options []Option) []*embed.Config {
 // ephemeral range, and a file lock keeps other test processes from using it.
 func FreeAddress(tb testing.TB) string {
 	tb.Helper()
-	locks := filepath.Join(os.TempDir(), "etcdtest-ports")
+
+	// Each user needs a directory of their own, for example after "sudo make cluster".
+	locks := filepath.Join(os.TempDir(), "etcdtest-ports-"+strconv.Itoa(os.Getuid()))
 	if err := os.MkdirAll(locks, 0o700); err != nil {
 		tb.Fatalf("etcdtest: reserve a port: %v", err)
 	}
