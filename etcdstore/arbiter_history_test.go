@@ -33,7 +33,7 @@ func TestArbiter_RandomHistories(t *testing.T) {
 	t.Parallel()
 
 	const historiesPerTrial = 50
-	for i := range historiesPerTrial * testkit.SoakTrials(t, testkit.Trials(6)) {
+	for i := range historiesPerTrial * testkit.SoakTrials(t, testkit.Trials(t, 6)) {
 		seed := uint64(i)
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, seed)

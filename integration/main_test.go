@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 func memberBinary(t *testing.T) string {
 	t.Helper()
 	testkit.SkipIfShort(t)
-	if !testkit.Integration {
+	if !testkit.Integration(t) {
 		path, err := os.Executable()
 		require.NoError(t, err)
 		return path

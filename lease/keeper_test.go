@@ -173,7 +173,7 @@ func TestKeeper_StartsAndStopsInAnyOrder(t *testing.T) {
 	revoke := func(term *Term) { _, _ = client.Revoke(context.Background(), term.ID()) } // Close may be faster.
 
 	var running errgroup.Group
-	for range testkit.Trials(100) {
+	for range testkit.Trials(t, 100) {
 		lifetime := time.Duration(random.IntN(1500)) * time.Millisecond
 		onTerm := []func(*Term){revoke, ignore}[random.IntN(2)]
 		closers := 1 + random.IntN(3)

@@ -37,7 +37,7 @@ func runFleets(t *testing.T, disturb func(f *fleet), check func(t *testing.T, f 
 	t.Parallel()
 
 	seeds := harness.Random(t)
-	for range testkit.Trials(12) {
+	for range testkit.Trials(t, 12) {
 		seed := seeds.Uint64()
 		runSeeded(t, seed, randomPartitions, func(s *site) {
 			f := &fleet{

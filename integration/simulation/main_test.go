@@ -49,7 +49,7 @@ func buildAndRun(m *testing.M) int {
 
 func buildBinary(folder string) (path string, isDeterministic bool, err error) {
 	// The first build takes minutes, so the default tests do without it.
-	if detsched.Enabled || !testkit.Integration {
+	if detsched.Enabled || !testkit.Tagged {
 		path, err = os.Executable()
 		return path, detsched.Enabled, err
 	}

@@ -8,10 +8,21 @@ import (
 	"testing"
 )
 
+// VariesWithTag is the key of the attribute that [Integration] gives a test.
+const VariesWithTag = "varies-with-tag"
+
+// Integration reports whether the tests were built with -tags integration. It also marks the test in the output of
+// go test, because .ci/steps runs a default test again with the tag only if that makes a difference.
+func Integration(tb testing.TB) bool {
+	tb.Helper()
+	tb.Attr(VariesWithTag, "integration")
+	return Tagged
+}
+
 // SkipUnlessIntegration skips a test that is slow or needs more than Go, unless it was built with -tags integration.
 func SkipUnlessIntegration(tb testing.TB) {
 	tb.Helper()
-	if !Integration {
+	if !Integration(tb) {
 		tb.Skip("needs -tags integration")
 	}
 }
@@ -35,8 +46,9 @@ func SkipUnderRace(tb testing.TB) {
 
 // Trials returns how many of n random trials a test runs: all with -tags integration, and a quarter by default or with
 // -short.
-func Trials(n int) int {
-	if !Integration || testing.Short() {
+func Trials(tb testing.TB, n int) int {
+	tb.Helper()
+	if !Integration(tb) || testing.Short() {
 		return max(1, n/4)
 	}
 	return n

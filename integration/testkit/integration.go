@@ -2,5 +2,6 @@
 
 package testkit
 
-// Integration reports whether the tests were built with -tags integration.
-const Integration = true
+// Tagged reports whether the tests were built with -tags integration. If that changes what a test checks, it must call
+// [Integration] instead.
+const Tagged = true

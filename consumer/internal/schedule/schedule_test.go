@@ -33,7 +33,7 @@ var (
 // handled without a checkpoint. Retries must keep their [pace].
 func TestScheduler_RandomHistories(t *testing.T) {
 	t.Parallel()
-	for s := range uint64(testkit.Trials(*histories)) { //nolint:gosec // It is positive.
+	for s := range uint64(testkit.Trials(t, *histories)) { //nolint:gosec // It is positive.
 		if wrong, tale := play(*seed + s); wrong != "" {
 			t.Fatalf("-seed %d:\n%s\n%s", *seed+s, strings.Join(tale, "\n"), wrong)
 		}

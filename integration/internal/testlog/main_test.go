@@ -27,6 +27,14 @@ the machine is overloaded
 `, list.String())
 }
 
+func TestPrintFinished_OmitsTestsThatCouldDoMore(t *testing.T) {
+	var list strings.Builder
+	require.NoError(t, printFinished(&list, goTest(t, "-short", "./testdata/sample", "./testdata/varying")))
+	require.Equal(t, `./integration/internal/testlog/testdata/sample TestPasses
+./integration/internal/testlog/testdata/varying TestSameWithTag
+`, list.String())
+}
+
 func TestPrintResults_KeepsWhatMayExplainFailure(t *testing.T) {
 	var results strings.Builder
 	require.NoError(t, printResults(&results, goTest(t, "-p=1", "./testdata/failing", "./testdata/sample")))

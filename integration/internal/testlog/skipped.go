@@ -26,7 +26,7 @@ func printSkipped(output io.Writer, input io.Reader) error {
 			return
 		}
 
-		name := strings.Replace(e.Package, "github.com/tenure-go/tenure", ".", 1) + " " + e.Test
+		name := e.name()
 		switch e.Action {
 		case "run":
 			lastMessage[name] = "no reason given"

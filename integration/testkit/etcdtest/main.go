@@ -29,7 +29,7 @@ func Run(m *testing.M, options ...goleak.Option) int {
 
 	// Tests in virtual time allocate much and keep little, so collections take up to a third of their CPU time. The
 	// integration tests measure time and memory, and keep the setting that users have.
-	if !testkit.Integration && !testkit.UnderRace {
+	if !testkit.Tagged && !testkit.UnderRace {
 		debug.SetGCPercent(400)
 	}
 

@@ -48,7 +48,9 @@ func RunFaults(t *testing.T, program Program) {
 		"restore":                                    revokeAfterRestore,
 		"random":                                     injectRandomFaults,
 	} {
-		t.Run(name, func(t *testing.T) { playSeeds(t, program, testkit.SoakTrials(t, testkit.Trials(24)), scenario) })
+		t.Run(name, func(t *testing.T) {
+			playSeeds(t, program, testkit.SoakTrials(t, testkit.Trials(t, 24)), scenario)
+		})
 	}
 }
 

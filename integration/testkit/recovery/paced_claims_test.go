@@ -30,7 +30,7 @@ import (
 func TestPacedClaims_SurviveRandomFaults(t *testing.T) {
 	t.Parallel()
 
-	for seed := range testkit.SoakTrials(t, testkit.Trials(12)) {
+	for seed := range testkit.SoakTrials(t, testkit.Trials(t, 12)) {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			t.Parallel()
 

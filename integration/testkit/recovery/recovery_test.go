@@ -86,7 +86,7 @@ func TestRecovery_OutageMovesNothing(t *testing.T) {
 			t.Parallel()
 
 			for _, members := range []int{2, 3, 4, 8, 16} {
-				for range testkit.Trials(20) {
+				for range testkit.Trials(t, 20) {
 					result := Case{play: play, CPUs: 1, size: size{members: members, partitions: 32}}.Run(t)
 					require.True(t, result.IsSettled, "%d members: %+v", members, result)
 					require.Zero(t, result.Moves, "%d members: %+v", members, result)

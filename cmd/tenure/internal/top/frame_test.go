@@ -137,7 +137,7 @@ func TestFrame_FitsScreen(t *testing.T) {
 			f := sampleFrame()
 			f.tab, f.detail, f.selected = v, open, 20
 			const widths = 130
-			for width := 0; width < widths; width += widths / testkit.Trials(widths) {
+			for width := 0; width < widths; width += widths / testkit.Trials(t, widths) {
 				for _, height := range []int{0, 1, 5, 12, 24, 60} {
 					plain := f.render(width, height, screen.Ink{})
 					lines := strings.Split(plain, "\n")
